@@ -32,14 +32,14 @@ extension EntryReader {
     ///   `LogDelivery/compacted(through:)` has been delivered, and the reader must stop.
     func readKeys() async throws -> Bool {
         var revision: Int64 = 0
-        guard try await !hasBeenTrimmed(since: &revision) else { return true }
+        guard try await !hasBeenTrimmed(revisionSeen: &revision) else { return true }
         let (last, delivered) = progress.withLock { ($0.last, $0.entry) }
         var deliveredKey: Listed?
         var found: [Listed] = []
         var place = 0
         var end: UInt64?
         try await log.entryKeys(limit: Self.keysAtOnce) { page, header in
-            try advance(&revision, to: header)
+            try checkNotStale(header, revisionSeen: &revision)
             // Skip entries that were written after the first page was read; the next watch delivers them.
             let limit = end ?? UInt64(max(header.revision, 0))
             end = limit
@@ -51,7 +51,7 @@ extension EntryReader {
                 if index > last { found.append(listed) } else { deliveredKey = listed }
             }
         }
-        guard try await !hasBeenTrimmed(since: &revision) else { return true }
+        guard try await !hasBeenTrimmed(revisionSeen: &revision) else { return true }
         if let delivered { try await verify(delivered, at: deliveredKey) }
         found.sort { $0.index < $1.index }
         var rest = found[...]
@@ -63,7 +63,7 @@ extension EntryReader {
                 // Some entries have changed since their keys were listed: a trim deleted them, and a retried proposal
                 // may have written one of them again. A trim records its index before it deletes anything, so
                 // `hasBeenTrimmed` detects it.
-                return try await hasBeenTrimmed(since: &revision)
+                return try await hasBeenTrimmed(revisionSeen: &revision)
             }
             try await hand(entries)
             let bytes = entries.reduce(0) { $0 + $1.command.count }
@@ -83,7 +83,7 @@ extension EntryReader {
     /// Records the revision of a response, and throws if it is older than the previous one.
     ///
     /// In some versions of etcd, a member that was paused can serve a stale read, which would hide entries or a trim.
-    private func advance(_ revision: inout Int64, to header: WireResponseHeader) throws {
+    private func checkNotStale(_ header: WireResponseHeader, revisionSeen revision: inout Int64) throws {
         try checkCluster(header)
         guard header.revision >= revision else {
             throw CallFailure.retry("A read has returned revision \(header.revision) after revision \(revision).")
@@ -94,9 +94,9 @@ extension EntryReader {
     /// Delivers `LogDelivery/compacted(through:)` if a trim may have deleted undelivered entries.
     ///
     /// - Returns: Whether it was delivered.
-    private func hasBeenTrimmed(since revision: inout Int64) async throws -> Bool {
+    private func hasBeenTrimmed(revisionSeen revision: inout Int64) async throws -> Bool {
         let (trimmed, header) = try await log.readTrimmed()
-        try advance(&revision, to: header)
+        try checkNotStale(header, revisionSeen: &revision)
         guard trimmed > progress.withLock({ $0.last }) else { return false }
         try await handoff.give(.compacted(through: trimmed))
         return true

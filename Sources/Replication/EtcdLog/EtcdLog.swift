@@ -12,7 +12,7 @@ internal import Platform
 /// transaction's revision is the entry's index. Indices have gaps, because reports, leases and deletions also advance
 /// etcd's revision. Entries have no terms.
 ///
-/// The log verifies that it misses no entry, but trusts their contents. On a shared cluster, give the log its own user
+/// The log verifies that no watch skips an entry, but trusts the rest. On a shared cluster, give the log its own user
 /// and prefix. On an untrusted network, set ``EtcdConfiguration/tls``.
 ///
 /// The log connects on first use; call ``close()`` when you have finished with it. If it is created on a SwiftNIO event

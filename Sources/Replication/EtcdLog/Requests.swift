@@ -74,7 +74,7 @@ extension WireWatchRequest {
     /// A watch of the keys from `first` through `last`, with a range that no other watch has.
     ///
     /// `etcd grpc-proxy` merges the watches of one range. It does so even if one of them is still catching up, which
-    /// then misses events. The range therefore ends at a random point between `last` and the next printable key.
+    /// then misses events. The range therefore ends with `last`, a zero byte and a random suffix.
     static func unshared(from first: Key, through last: Key, startingAt revision: Int64) -> Self {
         .with {
             $0.createRequest.key = Data(first.bytes)

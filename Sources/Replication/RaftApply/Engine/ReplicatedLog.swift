@@ -182,7 +182,8 @@ public protocol ReplicatedLog: ConsensusEngine {
     /// its last one after each start, so the implementation must read the stored log; a stream of new entries is not
     /// enough.
     ///
-    /// - Throws: From the iterator: `HoldfastError` with `logWentBack` if the log ends below `index`.
+    /// - Throws: From the iterator: `HoldfastError` with `logWentBack` if the log ends below `index`. The replica stops
+    ///   only if ``identity()``, or another read of its last applied entry, confirms the loss.
     func entries(after index: UInt64) -> any AsyncSequence<LogDelivery, any Error>
 
     /// Allows the engine to delete the entries up to `index`.

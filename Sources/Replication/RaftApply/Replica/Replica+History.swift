@@ -64,7 +64,9 @@ extension Replica {
     static func unconfirmed(_ error: HoldfastError) -> HoldfastError {
         HoldfastError(
             code: .logUnavailable,
-            message: "The replica reads the log again, because this finding is not confirmed: \(error.message)"
+            message:
+                "The replica reads the log again. The following is not confirmed, and needs no action unless the "
+                + "replica stops: \(error.message)"
         )
     }
 
@@ -135,7 +137,7 @@ extension Replica {
         guard XXH3.hash128(entry.command.span) == last.command else {
             return .loss(
                 code: .logConflict,
-                "This replica has applied another command at index \(index) than the log's"
+                "The log's command at index \(index) differs from the one that this replica has applied"
             )
         }
         return nil
