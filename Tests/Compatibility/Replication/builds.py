@@ -1,5 +1,6 @@
 """Builds RaftApply at any commit, and links the programs of this folder against such a build."""
 
+import json
 import os
 import shutil
 import subprocess
@@ -44,6 +45,14 @@ def export(commit: str) -> Path:
     return source
 
 
+def objects(module: Path) -> list[Path]:
+    """The object files of a module, without those that SwiftPM has left behind for deleted Swift files."""
+    outputs = module / "output-file-map.json"
+    if not outputs.exists():
+        return list(module.glob("*.o"))
+    return [module / f"{Path(source).name}.o" for source in json.loads(outputs.read_text()) if source]
+
+
 def link(folder: str, built: Path, program: Path, *flags: str) -> Path:
     """Compiles the Swift files of a folder against a finished build, and returns the program."""
     if not (built / "Modules/RaftApply.swiftmodule").exists():
@@ -52,6 +61,6 @@ def link(folder: str, built: Path, program: Path, *flags: str) -> Path:
     for module_map in [*ROOT.glob("Sources/Support/C*/**/module.modulemap"), *built.glob("CXXHash.build/*.modulemap")]:
         command += ["-Xcc", f"-fmodule-map-file={module_map}"]
     command += map(str, sorted((HERE / folder).glob("*.swift")))
-    command += [str(file) for module in MODULES.split() for file in built.glob(f"{module}.build/*.o")]
+    command += [str(file) for module in MODULES.split() for file in objects(built / f"{module}.build")]
     subprocess.run([*command, "-o", str(program)], check=True)
     return program
