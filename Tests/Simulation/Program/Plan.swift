@@ -43,7 +43,9 @@ struct Plan: CustomStringConvertible {
         self.workload = workload
         hasLimits = workload == .queues && given.limits ?? .random()
         // Each seed enables only a few faults, so that rare pairs of them meet (swarm testing).
-        let possible = Fault.allCases.filter { $0.applies(to: setup) && (workload == .queues || !$0.restores) }
+        // A log that goes back needs one setup and a round of its own, so it gets a higher weight.
+        let weighted = Fault.allCases + [.logGoesBack, .logGoesBack]
+        let possible = weighted.filter { $0.applies(to: setup) && (workload == .queues || !$0.restores) }
         faults = given.faults.isEmpty ? Array(possible.shuffled().prefix(.random(in: 2...8))) : given.faults
         victim = given.victim
         overlap = given.overlap
