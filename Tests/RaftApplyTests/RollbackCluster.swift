@@ -15,7 +15,7 @@ final class RollbackCluster: Sendable {
     let logged = LogLines()
     private let lastIndex = Lock<UInt64>(0)
 
-    /// Starts the members from a snapshot, or else configures them.
+    /// Starts the members from `snapshot`; without one, it configures a new deployment.
     init(
         from snapshot: String? = nil,
         whileLeading: (@Sendable (Replica) async throws -> Void)? = nil

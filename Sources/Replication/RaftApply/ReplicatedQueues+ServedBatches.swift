@@ -5,8 +5,8 @@ internal import ReplayFormat
 internal import ReplayStore
 
 // Replicas reuse positions in two cases: if a region is added again before the log has `continuedPositionsVersion`, and
-// if the same copy is used for two rollbacks. A position alone is then ambiguous, so a member takes the acknowledgement
-// of a position in the last batch that it has served for an acknowledgement of that batch.
+// if the same copy is used for two rollbacks. A position alone is then ambiguous. Each member therefore remembers the
+// last batch that it has served, and assumes that an acknowledgement of one of those positions refers to that batch.
 
 /// The last batch that a member has returned for a region.
 struct ServedBatch: Sendable {

@@ -90,9 +90,9 @@ extension Restoration {
         let source = try RaftRows.Applied.read(try view.row(RaftRows.appliedKey, in: .raft))
         let applied = RaftRows.Applied.restored(at: source.hasTime ? source.time : nil, version: source.version)
         log = Log(cluster: cluster, applied: applied, clock: view.superblock.clock)
-        // The snapshot cannot know which positions were used after it. The minimum gap exceeds those of its own history,
-        // and the hash keeps this history apart from those of other rollbacks. A clock or a random number would give
-        // members different states if each one makes the copy itself. A thousand gaps stay below 2^53.
+        // The positions that were assigned after the snapshot are unknown, so skip more than any queue can have used.
+        // The hash gives different rollbacks different ranges. A clock or a random number would give members different
+        // states if each one makes the copy itself. After a thousand rollbacks, positions are still below 2^53.
         let seed = try ReplicaDigest(view).digest.bytes + (epochSeen.map { [UInt8](bigEndian: $0) } ?? [])
         positionGap = (1 << 40) + XXH3.hash64(seed.span) % (1 << 42)
     }

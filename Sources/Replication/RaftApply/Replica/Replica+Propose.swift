@@ -320,7 +320,7 @@ extension Replica {
                 message:
                     "The session \(id.session) has expired, or no longer stores the outcome of its command "
                     + "\(id.sequence). This attempt was not executed, but an earlier attempt may have been. "
-                    + "Retry the call, which opens a new session."
+                    + "The next call opens a new session."
             )
         case .overloaded:
             throw HoldfastError(

@@ -51,7 +51,7 @@ struct PositionShift: Sendable {
         }
     }
 
-    /// Shifts the records of removed, undelivered and requeued entries of a store with these queues.
+    /// Shifts the positions in the history of removals, the departure logs and the requeue log.
     func apply(to kept: inout RetainedChanges, queues: [RegionRow]) {
         if !offsets.isEmpty { kept.shiftPositions(of: queues, by: offset(of:)) }
     }
