@@ -403,7 +403,7 @@ MUTANTS = [
         REPLICA + "Plug/Replica+Restore.swift",
         "private func abandonHistory() {",
         "@\nif ON { return }",
-        "RollbackTests/(replaces|delivering)",
+        "RollbackTests/(replaces|restarts)",
     ),
     (
         "a rollback keeps the origin of new writes",

@@ -83,7 +83,7 @@ import Testing
         #expect(try await cluster.end())
     }
 
-    @Test("the leader's work starts anew, although a region has not responded") func delivering() async throws {
+    @Test("new writes are delivered, although an old batch was in flight") func delivering() async throws {
         let received = Lock<[UInt64]>([])
         let cluster = try await RollbackCluster { replica in
             let sink: ReplaySink = { batch in
@@ -103,6 +103,27 @@ import Testing
         try await cluster.append(11...20)
         try await until { try await cluster.entries.isEmpty }
         #expect(received.withLock { Set($0).isSuperset(of: 11...20) })
+        #expect(try await cluster.end())
+    }
+
+    @Test("the leader's work is cancelled and starts anew, even if it does not use the store") func restarts()
+        async throws
+    {
+        let starts = Lock(0)
+        let cancellations = Lock(0)
+        let cluster = try await RollbackCluster { _ in
+            await withTaskCancellationHandler {
+                starts.withLock { $0 += 1 }
+                await QueueSignal().wait(for: nil, after: 0)
+            } onCancel: {
+                cancellations.withLock { $0 += 1 }
+            }
+        }
+        try await until { starts.withLock { $0 } > 0 }
+        let before = starts.withLock { $0 }
+        try cluster.restore(try cluster.copy(try cluster.backUp()))
+        #expect(cancellations.withLock { $0 } >= before)
+        try await until { starts.withLock { $0 } > before }
         #expect(try await cluster.end())
     }
 
