@@ -171,7 +171,8 @@ extension StoreTransaction {
             }
             return count
         case .enqueuedBefore(let time):
-            guard block.header.firstEnqueuedAt < time else { return 0 }
+            // Times need not increase, so an entry that has left says nothing about the later ones in its block.
+            guard start > 0 || block.header.firstEnqueuedAt < time else { return 0 }
             return UInt64(try headEntries(of: queue, block).enqueuedAt[start...].prefix { $0 < time }.count)
         }
     }
