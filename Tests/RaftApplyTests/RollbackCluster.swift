@@ -15,9 +15,10 @@ final class RollbackCluster: Sendable {
     let logged = LogLines()
     private let lastIndex = Lock<UInt64>(0)
 
-    /// Starts the members from `snapshot`; without one, it configures a new deployment.
+    /// Starts the members from `snapshot`; without one, it `configures` a new deployment.
     init(
         from snapshot: String? = nil,
+        configures: Bool = true,
         whileLeading: (@Sendable (Replica) async throws -> Void)? = nil
     ) async throws {
         directory = try TemporaryDirectory()
@@ -34,14 +35,30 @@ final class RollbackCluster: Sendable {
         self.plugs = plugs
         controller = ReplicatedController(plugs[0])
         if let snapshot { try restore(snapshot) }
-        for (member, plug) in plugs.enumerated() { plug.connect(isLeading: { member == 0 }, propose: commit) }
-        if snapshot == nil { try await controller.configure(Replicas.configuration) }
+        for (member, plug) in plugs.enumerated() { plug.connect(isLeading: { member == 0 }, propose: deliver) }
+        if snapshot == nil, configures { try await controller.configure(Replicas.configuration) }
     }
 
-    private func commit(_ entry: [UInt8]) {
+    private func deliver(_ entry: [UInt8]) {
         lastIndex.withLock { index in
             index += 1
             for plug in plugs { plug.apply(entry, at: index) }
+        }
+    }
+
+    /// Commits an entry of the application, which queues writes on both members.
+    func commit(_ writes: [NewWrite], to regions: [RegionID] = ["eu"], time: Timestamp? = nil) throws {
+        let time = time ?? Timestamp(milliseconds: SystemTime().wallMilliseconds)
+        try withNextIndex { index in
+            for plug in plugs { try plug.apply(appending: writes, to: regions, at: index, time: time) }
+        }
+    }
+
+    /// Lets `deliver` pass the next entry of the log to the members.
+    func withNextIndex(_ deliver: (UInt64) throws -> Void) throws {
+        try lastIndex.withLock { index in
+            index += 1
+            try deliver(index)
         }
     }
 

@@ -44,6 +44,10 @@ extension FailoverCommand {
         case .markResync(let region):
             guard try transaction.wal() == nil else { throw .removesFromWAL }
             return .events(try transaction.setNeedsResync(true, of: region, now: now))
+        case .clearResync(let region) where !transaction.regions.contains(region):
+            // An unknown region has no mark, but it can have a record of writes that were not queued.
+            if try transaction.forgetUnqueued(of: region) { return .events([]) }
+            return try change(&transaction, now, version)
         case .wal(let command): return try command.execute(in: &transaction, now: now, version: version)
         case .withContext(let command, let context):
             try transaction.check(context)

@@ -71,6 +71,8 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
     /// The regions whose databases a reset of the write-ahead log is waiting for; writes are refused until this list is
     /// empty.
     public var awaitedRegions: [RegionID] = []
+    /// The writes that an application has committed to its log, and that could not be queued.
+    var unqueued: [UnqueuedWrites] = []
 
     /// A short description of each problem that does not belong to a single region.
     public var concerns: [String] {
@@ -86,7 +88,7 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
         if let totalUse, totalUse >= 0.8 {
             concerns.append(totalUse >= 1 ? "at the limit of all queues" : "above 80 % of the limit of all queues")
         }
-        return concerns
+        return concerns + unqueued.map(\.description)
     }
 
     /// Whether this store can accept writes: it has not failed, and it has not run out of space.
@@ -133,9 +135,10 @@ extension Health {
             spaceRefusal = store.spaceRefusal
             let queues = try await store.statistics()
             totalUse = try await store.totalLimits().use(of: queues)
-            let (wal, comparison) = try await store.read { (view) throws(HoldfastError) in
-                (try view.wal(), try view.superblock.comparisonReport())
+            let (wal, comparison, unqueued) = try await store.read { (view) throws(HoldfastError) in
+                (try view.wal(), try view.superblock.comparisonReport(), view.superblock.unqueued)
             }
+            self.unqueued = unqueued
             awaitedRegions = wal?.awaited(among: queues.map(\.region)) ?? []
             for queue in queues {
                 guard let status = machine.statuses.first(where: { $0.region == queue.region }) else { continue }

@@ -36,6 +36,13 @@ package struct Superblock: Sendable, Hashable {
     package var outbox: OutboxRecord?
     /// The encoded ``ComparisonReport``; it is decoded on demand, because every read of the store loads the superblock.
     package var comparison: [UInt8]?
+    /// A log index through which a replica has processed every entry, including those that are not commands; 0 if none
+    /// was recorded.
+    ///
+    /// Each member records it for itself, so it is not part of the digest.
+    package var processedIndex: UInt64 = 0
+    /// The committed writes that a replica could not queue.
+    package var unqueued: [UnqueuedWrites] = []
 
     package static let currentVersion: UInt32 = 1
     /// The feature bit of a store with a journal: a program that ignored the journal would miss committed changes.
@@ -80,10 +87,13 @@ package struct Superblock: Sendable, Hashable {
 
     /// The names of the rows.
     ///
-    /// ``Name/incomplete`` exists only during a load, and ``Name/backup`` only in a backup. Not every store has
-    /// ``Name/clock``, ``Name/journal``, ``Name/outbox`` and ``Name/comparison``.
+    /// ``Name/incomplete`` exists only during a load, and ``Name/backup`` only in a backup. The rows after those two
+    /// are optional too.
     package enum Name: String, CaseIterable, Sendable {
-        case format, store, mode, queues, incomplete, backup, clock, journal, outbox, comparison
+        case format, store, mode, queues, incomplete, backup, clock, journal, outbox, comparison, processed, unqueued
+
+        /// Whether only the store of a replica can have the row.
+        package var isOfReplica: Bool { self == .processed || self == .unqueued }
     }
 
     /// The fields of each row, without checksums, by name.
@@ -106,6 +116,8 @@ package struct Superblock: Sendable, Hashable {
         if let journal { rows.append((.journal, journal.encoded())) }
         if let outbox { rows.append((.outbox, outbox.encoded())) }
         if let comparison { rows.append((.comparison, comparison)) }
+        if processedIndex > 0 { rows.append((.processed, [UInt8](bigEndian: processedIndex))) }
+        if !unqueued.isEmpty { rows.append((.unqueued, UnqueuedWrites.encode(unqueued))) }
         return rows
     }
 
@@ -144,6 +156,8 @@ package struct Superblock: Sendable, Hashable {
         }
         outbox = try fields(.outbox).map { (fields) throws(FormatError) in try OutboxRecord(decoding: fields.span) }
         comparison = try fields(.comparison)
+        if let row = try fields(.processed) { processedIndex = try ControllerRows.number(decoding: row.span) }
+        if let row = try fields(.unqueued) { unqueued = try UnqueuedWrites.decode(row.span) }
         guard (incompatibleFeatures & Self.journalFeature != 0) == (journal?.id != nil) else {
             throw FormatError("the rows 'format' and 'journal' do not agree whether there is a journal")
         }

@@ -1,4 +1,4 @@
-private import Dispatch
+internal import Dispatch
 internal import Platform
 
 /// A bounded queue of the committed entries that the engine has delivered and the replica has not applied yet.
@@ -17,18 +17,22 @@ final class ApplyQueue: Sendable {
         var pauses: [(after: Int, waiting: CheckedContinuation<CheckedContinuation<Void, Never>?, Never>)] = []
         var last: UInt64 = 0
         var reader: CheckedContinuation<Step?, Never>?
-        /// The number of engine threads that are blocked in ``put(_:)`` because the queue is full.
+        /// The number of engine threads that are blocked in `put` because the queue is full.
         var blocked = 0
         var isEnded = false
+        /// Whether the entries must be applied now, instead of waiting for more.
+        var isDue = false
+        var hasTimer = false
 
         /// Removes the next step; nil if there is none.
         mutating func next() -> Step? {
             if let first = pauses.first, first.after == 0 { return .pause(pauses.removeFirst().waiting) }
             let count = pauses.first?.after ?? entries.count
-            guard count > 0 else { return nil }
+            guard count > 0, isDue || !pauses.isEmpty else { return nil }
             let batch = Array(entries.prefix(count))
             entries.removeFirst(count)
             bytes = entries.reduce(0) { $0 + $1.command.count }
+            isDue = !entries.isEmpty
             for index in pauses.indices { pauses[index].after -= count }
             return .apply(batch)
         }
@@ -41,8 +45,15 @@ final class ApplyQueue: Sendable {
         }
     }
 
-    /// The size of the backlog, in bytes, at which ``put(_:)`` blocks the engine to apply backpressure.
+    /// The size of the backlog, in bytes, at which `put` blocks the engine to apply backpressure.
     static let bytesMax = 32 << 20
+    /// For how long, and up to which total size, entries that no caller waits for are collected into one transaction.
+    ///
+    /// A thread switch and a transaction cost far more than a write, and writes that share a frame compress better.
+    private static let lingerMilliseconds = 10
+    private static let lingerBytesMax = 1 << 20
+    /// The queue on which the entries are applied.
+    let thread = DispatchQueue(label: "holdfast.plug")
     private let state = Lock(State())
     private let room = DispatchSemaphore(value: 0)
 
@@ -55,8 +66,11 @@ final class ApplyQueue: Sendable {
     var bytes: Int { state.withLock { $0.bytes } }
 
     /// Adds an entry, blocking the calling thread while the queue is full.
-    func put(_ entry: LogEntry) {
+    ///
+    /// An entry that `canWait` is applied together with those that follow it within a few milliseconds.
+    func put(_ entry: LogEntry, canWait: Bool = false) {
         while true {
+            var startsTimer = false
             let isBlocked = state.withLock { state in
                 state.last = max(state.last, entry.index)
                 // Dropping the entry is safe: once the queue has ended, every snapshot fails, so the engine never
@@ -68,11 +82,25 @@ final class ApplyQueue: Sendable {
                 }
                 state.entries.append(entry)
                 state.bytes += entry.command.count
+                state.isDue = state.isDue || !canWait || state.bytes >= Self.lingerBytesMax
+                if !state.isDue { startsTimer = !exchange(&state.hasTimer, with: true) }
                 return false
+            }
+            if startsTimer {
+                thread.asyncAfter(deadline: .now() + .milliseconds(Self.lingerMilliseconds)) {
+                    self.state.withLock { $0.hasTimer = false }
+                    self.flush()
+                }
             }
             guard isBlocked else { return wake() }
             room.wait()
         }
+    }
+
+    /// Ends the wait for more entries.
+    func flush() {
+        state.withLock { $0.isDue = !$0.entries.isEmpty }
+        wake()
     }
 
     /// Waits until all entries delivered so far are applied, and then pauses the apply loop.

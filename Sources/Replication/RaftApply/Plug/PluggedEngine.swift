@@ -46,6 +46,9 @@ final class PluggedEngine: ConsensusEngine {
     ///
     /// It is reset to nil when a snapshot is restored. `checkBegin` uses it to detect that earlier entries are missing.
     let begin = Lock<UInt64?>(nil)
+    /// The highest index that the apply loop has finished with, whether or not that entry was a command.
+    let processedIndex = Lock<UInt64>(0)
+    let appends: PendingAppends
     private let stateMachine: FailoverStateMachine
     private let options: ReplicaOptions
     private let source: any TimeSource
@@ -55,6 +58,7 @@ final class PluggedEngine: ConsensusEngine {
 
     init(_ stateMachine: FailoverStateMachine, _ options: ReplicaOptions, _ source: any TimeSource) {
         (self.stateMachine, self.options, self.source) = (stateMachine, options, source)
+        appends = PendingAppends(options.logger)
         let now = source.elapsedMilliseconds
         state = Lock(State(steady: SteadyClock(at: now), claims: LeaderClaims(at: now)))
     }
@@ -105,6 +109,7 @@ final class PluggedEngine: ConsensusEngine {
         }
         let index = try await waitForIndex { $0.yield(.success(try await readIndex())) }
         if handed.last < index { Task { await forceCommit(connection) { self.handed.last < index } } }
+        handed.flush()
         return index
     }
 
@@ -208,6 +213,8 @@ final class PluggedEngine: ConsensusEngine {
     /// Records that a snapshot has replaced the entries through `index`.
     func skip(through index: UInt64) {
         begin.withLock { $0 = nil }
+        processedIndex.withLock { $0 = 0 }
+        appends.reset()
         // Those entries may have included claims, which void any claim that this member proposed without seeing them.
         state.withLock { $0.claims.yield(at: index, now: source.elapsedMilliseconds) }
     }
@@ -252,7 +259,10 @@ final class PluggedEngine: ConsensusEngine {
         } catch {
             guard let unlogged = invalidNotes.admit() else { return nil }
             options.logger.warning(
-                "A note in the log cannot be decoded, so a member's report or leadership claim may be missed",
+                """
+                A note in the log cannot be decoded, and is skipped. Either the entry is not one of Holdfast's, or a \
+                member's report or leadership claim is missed
+                """,
                 metadata: [
                     "holdfast.index": "\(entry.index)", "holdfast.error": "\(error)",
                     "holdfast.unlogged": "\(unlogged)",

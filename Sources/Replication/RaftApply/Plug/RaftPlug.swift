@@ -17,12 +17,14 @@ public import ReplayStore
 /// let controller = ReplicatedController(plug)
 /// ```
 ///
+/// If the log also has the application's own entries, those can queue writes: see ``apply(appending:to:at:time:)``.
+///
 /// The engine manages the log, the snapshots and the membership. It may call back from any thread, even before
 /// ``connect(isLeading:readIndex:propose:)``. No callback waits for the engine.
 public final class RaftPlug: Sendable {
     /// The local replica, which exposes the state machine and whether this member is the leader.
     public let replica: Replica
-    private let engine: PluggedEngine
+    let engine: PluggedEngine
     private let running: Task<Void, Never>
     /// The queue on which snapshots are written and restored, because that blocks a thread for seconds.
     private let files = DispatchQueue(label: "holdfast.plug.files")
@@ -46,7 +48,7 @@ public final class RaftPlug: Sendable {
         let engine = PluggedEngine(stateMachine, options, time)
         // A callback may block a thread of Swift's cooperative pool until entries are applied. To avoid a deadlock, the
         // plug applies them on its own queue.
-        let thread = DispatchQueue(label: "holdfast.plug")
+        let thread = engine.handed.thread
         let replica = Replica(stateMachine, engine, .callbacks(engine), options, whileLeading, time)
         (self.engine, self.replica) = (engine, replica)
         running = Task(executorPreference: HandedExecutor { thread.async(execute: $0) }) {
@@ -75,16 +77,23 @@ public final class RaftPlug: Sendable {
         engine.connect(PluggedEngine.Connection(isLeading: isLeading, readIndex: readIndex, propose: propose))
     }
 
-    /// Delivers a committed entry to the replica; an entry that was already applied has no effect.
+    /// Delivers a committed entry that the plug has proposed; an entry that was already applied has no effect.
     ///
-    /// Deliver entries in log order. Either omit the engine's internal entries or pass them as empty entries. The call
-    /// returns before the entry is applied, but blocks while 32 MiB of entries are waiting to be applied. The newest
-    /// entries may be in memory only, so after a restart the engine must redeliver everything after its last snapshot,
-    /// or after the index in `stateMachine.applied`. If the member has stopped, the call does nothing, and every
-    /// snapshot fails.
+    /// Deliver entries in log order. Omit those of the engine and of the application, or pass them as empty entries,
+    /// which only advance ``durableIndex``. The call returns before the entry is applied, but blocks while 32 MiB of
+    /// entries are waiting to be applied. The newest entries may be in memory only, so after a restart the engine must
+    /// redeliver everything after its last snapshot, or after ``durableIndex``. If the member has stopped, the call does
+    /// nothing, and every snapshot fails.
     public func apply(_ entry: some Sequence<UInt8>, at index: UInt64) {
         engine.deliver(LogEntry(index: index, command: Array(entry)))
     }
+
+    /// The index through which the effects of all entries are on disk; 0 for a new member, and right after a rollback.
+    ///
+    /// After ``sync()`` or ``snapshot(to:)``, it covers every entry that was delivered before that call, even if the
+    /// member restarts. After ``restore(from:)``, it covers the entries of the snapshot. Give it to an engine that asks
+    /// the state machine where to resume the log.
+    public var durableIndex: UInt64 { replica.stateMachine.holder.durableIndex.withLock { $0 } }
 
     /// Blocks until every delivered entry has been applied and is durable.
     ///
@@ -93,7 +102,7 @@ public final class RaftPlug: Sendable {
     /// - Throws: `HoldfastError`, with `full`, `ioFailed`, `closed`, or the reason why the member has stopped.
     public func sync() throws(HoldfastError) {
         try wait { () async throws(HoldfastError) in
-            try await self.pause().resume()
+            _ = try await self.applyDelivered()
             _ = try await self.replica.stateMachine.sync()
         }
     }
@@ -109,7 +118,7 @@ public final class RaftPlug: Sendable {
     ///   `ioFailed`. Then the engine must keep its entries.
     public func snapshot(to path: String) throws(HoldfastError) {
         try wait { () async throws(HoldfastError) in
-            try await self.pause().resume()
+            let processed = try await self.applyDelivered()
             let stateMachine = self.replica.stateMachine
             let scratch = path + ".new"
             try Self.removeLeftovers(of: scratch)
@@ -120,7 +129,8 @@ public final class RaftPlug: Sendable {
             // Until a command follows a rollback, the state has no index in this log. A member that has missed the
             // rollback would take this snapshot for an old one.
             let isRollback = wasRestored && manifest.index == RaftRows.Applied.restoredIndex
-            try SnapshotFile(manifest, store: store, isRollback: isRollback).append(to: scratch)
+            let trailer = SnapshotFile(manifest, store: store, isRollback: isRollback, processedIndex: processed)
+            try trailer.append(to: scratch)
             try system { () throws(SystemError) in
                 try FileSystem.rename(scratch, to: path)
                 try FileSystem.syncDirectory(FileSystem.parent(of: path))
@@ -168,6 +178,13 @@ public final class RaftPlug: Sendable {
         await running.value
         engine.close()
         await replica.stateMachine.close()
+    }
+
+    /// Waits until the store covers every delivered entry, and returns the index through which it does.
+    private func applyDelivered() async throws(HoldfastError) -> UInt64 {
+        let pause = try await pause()
+        defer { pause.resume() }
+        return try await replica.storeProcessedIndex(of: engine)
     }
 
     /// Waits until every delivered entry is applied, then pauses the apply loop until the caller resumes the returned

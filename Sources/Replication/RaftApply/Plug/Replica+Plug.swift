@@ -14,7 +14,8 @@ extension Replica {
                 do throws(HoldfastError) {
                     try await take(entries, of: engine)
                 } catch {
-                    engine.handed.end()
+                    // Ending the queue wakes the callbacks that wait for it, which must find the failure.
+                    defer { engine.handed.end() }
                     return stateMachine.stop(error)
                 }
             case .pause(let waiting):
@@ -26,13 +27,41 @@ extension Replica {
 
     private func take(_ entries: [LogEntry], of engine: PluggedEngine) async throws(HoldfastError) {
         // The engine's own entries are empty, and so are the notes by now.
-        let commands = entries.filter { !$0.command.isEmpty }
+        var commands = entries.filter { !$0.command.isEmpty }
+        let before = stateMachine.holder.published
+        let foreign = commands.first {
+            $0.index > before.applied.lastCommandIndex && !CommandEnvelope.hasChecksum($0.command)
+        }
+        if let foreign { commands.removeAll { $0.index >= foreign.index } }
         if let first = commands.first {
             if stateMachine.applied.index == 0 { engine.begin.withLock { $0 = first.index } }
             if let begin = engine.begin.withLock({ $0 }) { try checkBegin(begin, commands) }
             guard try await takeWhenSpaceAllows(commands, from: engine.handed) else { return }
+            engine.appends.applied(stateMachine.holder.published, after: before)
         }
-        if let last = entries.last { applied.reach(last.index) }
+        if let foreign { throw Self.foreign(foreign) }
+        guard let last = entries.lazy.map(\.index).max() else { return }
+        engine.processedIndex.withLock { $0 = max($0, last) }
+        applied.reach(last)
+    }
+
+    private static func foreign(_ entry: LogEntry) -> HoldfastError {
+        HoldfastError(
+            code: .unknownCommand,
+            message:
+                "The entry at index \(entry.index) (\(entry.command.count) bytes) is not one of Holdfast's, or it was "
+                + "changed after it was proposed. The member has stopped before it, and its store is intact. Tag the "
+                + "entries that the plug proposes, and pass only those to its 'apply', without the tag. Then restart "
+                + "the member."
+        )
+    }
+
+    /// Stores how far the log has been processed, and returns that index; the apply loop must be paused.
+    func storeProcessedIndex(of engine: PluggedEngine) async throws(HoldfastError) -> UInt64 {
+        if let failure = stateMachine.failure { throw failure }
+        let holder = stateMachine.holder
+        try await holder.cover(through: engine.processedIndex.withLock { $0 }, in: stateMachine.store)
+        return holder.published.coveredIndex
     }
 
     /// Applies commands, and retries while the disk is full; returns false if the task is cancelled before they fit.

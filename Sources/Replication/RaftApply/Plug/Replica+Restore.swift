@@ -28,6 +28,11 @@ extension Replica {
         }
         guard isInstalled else {
             if isRunning, file.manifest.index < stateMachine.applied.index { logIgnored(file.manifest) }
+            // The snapshot has no new command, but the engine will not deliver the other entries that it covers.
+            let covered = max(file.manifest.index, file.processedIndex ?? 0)
+            guard covered > stateMachine.holder.durableIndex.withLock({ $0 }) else { return }
+            try await stateMachine.holder.cover(through: covered, in: stateMachine.store)
+            _ = try await stateMachine.sync()
             return
         }
         // A member that has missed a rollback learns of it from a later snapshot.

@@ -13,12 +13,15 @@ struct SnapshotFile: Codable {
     var store: String
     /// Whether the snapshot is installed even over a newer state.
     var isRollback: Bool
+    /// The index through which the snapshot covers every entry, including those that are not commands; nil if unknown.
+    var processedIndex: UInt64?
 
     /// Other releases read and write this JSON, so a key never changes, and a new property must be optional.
     private enum CodingKeys: String, CodingKey {
         case manifest = "manifest"
         case store = "store"
         case isRollback = "isRollback"
+        case processedIndex = "processedIndex"
     }
 
     private static let trailerBytesMax = 1 << 16
@@ -53,10 +56,11 @@ struct SnapshotFile: Codable {
         self = file
     }
 
-    init(_ manifest: SnapshotManifest, store: String, isRollback: Bool) {
+    init(_ manifest: SnapshotManifest, store: String, isRollback: Bool, processedIndex: UInt64? = nil) {
         self.manifest = manifest
         self.store = store
         self.isRollback = isRollback
+        self.processedIndex = processedIndex
     }
 
     /// Copies the store's file out of a snapshot; `copy` must not exist yet.

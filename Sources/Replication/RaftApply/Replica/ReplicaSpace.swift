@@ -47,6 +47,9 @@ public struct ReplicaSpace: Sendable, Hashable, Codable {
 /// Reports can be a maintenance round old. However, they state their limit as a total queue size, which is the same on
 /// all replicas, so appends that were applied after a report still count against its limit. Dead letters are not part
 /// of that size, so a command that rewrites entries is counted separately until the reports include it.
+///
+/// Each member compresses an application's own appends itself, so their stored sizes can differ. A refusal can then come
+/// earlier, or as late as the first report that shows no space beyond the reserve.
 struct SpaceAdmission: Sendable {
     /// The member whose disk allows the smallest total queue size, among those that are still reporting.
     private var tightest: (member: String, space: ReplicaSpace)?

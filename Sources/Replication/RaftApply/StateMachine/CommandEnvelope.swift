@@ -109,13 +109,17 @@ public struct CommandEnvelope: Sendable, Hashable {
         bytes.count < overheadBytes ? 0 : bytes.span.bigEndian(at: 3)
     }
 
+    /// Whether the bytes end with their own checksum, as an envelope of any version does.
+    static func hasChecksum(_ bytes: [UInt8]) -> Bool {
+        bytes.count > 8
+            && XXH3.hash64(bytes.span.extracting(..<(bytes.count - 8))) == bytes.span.bigEndian(at: bytes.count - 8)
+    }
+
     private init(reading bytes: [UInt8]) throws(FormatError) {
         guard bytes.count >= Self.overheadBytes else { throw FormatError("it has \(bytes.count) bytes") }
         let content = bytes.span.extracting(..<(bytes.count - 8))
         guard bytes.first == Self.version else { throw FormatError("its version is \(bytes.first ?? 0)") }
-        guard XXH3.hash64(content) == bytes.span.bigEndian(at: content.count) else {
-            throw FormatError("its checksum is wrong")
-        }
+        guard Self.hasChecksum(bytes) else { throw FormatError("its checksum is wrong") }
         var reader = ByteReader(content)
         _ = try reader.byte("version")
         kind = try reader.byte("kind")

@@ -172,7 +172,9 @@ public final class FailoverStateMachine: OnDiskStateMachine {
     /// Why the replica has stopped; nil while it runs.
     public var failure: HoldfastError? { opened.withLock { $0.failure } }
 
-    /// The last entry whose effects are visible to reads.
+    /// The last command whose effects are visible to reads.
+    ///
+    /// An engine that asks where to resume the log needs ``RaftPlug/durableIndex`` instead.
     public var applied: AppliedPosition { holder.published.applied.position }
 
     /// The index of the last applied command, which is 0 for a restored state that no command has followed.
@@ -298,9 +300,10 @@ public final class FailoverStateMachine: OnDiskStateMachine {
     /// Makes everything that has been applied durable; see ``OnDiskStateMachine/sync()``.
     public func sync() async throws(HoldfastError) -> UInt64 {
         let (store, holder) = opened.withLock { ($0.store, $0.state) }
-        let index = holder.published.applied.index
+        let published = holder.published
         try await store.syncCommits()
-        return index
+        holder.durableIndex.withLock { $0 = max($0, published.coveredIndex) }
+        return published.applied.index
     }
 
     /// The digest of the state; see ``OnDiskStateMachine/digest()``.
@@ -395,7 +398,11 @@ private struct Batch: Sendable {
     /// That thread may be an event loop. Only appends qualify, because the size of any other command says nothing about
     /// its cost: a few bytes can empty a long queue.
     private var isShort: Bool {
-        bytes < AppendCall.shortBytesMax && entries.allSatisfy { FailoverCommand.isAppend(kind: $0.envelope.kind) }
+        bytes < AppendCall.shortBytesMax && entries.allSatisfy { Self.isAppend($0.envelope) }
+    }
+
+    private static func isAppend(_ envelope: CommandEnvelope) -> Bool {
+        envelope.kind == CommittedAppend.kind || FailoverCommand.isAppend(kind: envelope.kind)
     }
 
     mutating func add(_ entry: LogEntry, _ envelope: CommandEnvelope, _ digest: Hash128?) {
@@ -413,9 +420,11 @@ private struct Batch: Sendable {
         self = Batch()
         // Request disk space only for appends and for commands above 4 KiB. All other commands write little, and must
         // be able to use the store's reserve when the disk is full.
-        let writes = items.filter { FailoverCommand.isAppend(kind: $0.envelope.kind) || $0.entry.command.count > 4096 }
-        let applied = try await store.transact(adding: writes.map(\.entry.command.count), isShort: isShort) {
-            (transaction) throws(HoldfastError) in
+        let puts = items.compactMap { entry, envelope, _ -> Int? in
+            if envelope.kind == CommittedAppend.kind { return CommittedAppend.storedBytesMax(envelope) }
+            return Self.isAppend(envelope) || entry.command.count > 4096 ? entry.command.count : nil
+        }
+        let applied = try await store.transact(adding: puts, isShort: isShort) { (transaction) throws(HoldfastError) in
             try holder.execute(items, &transaction)
         }
         holder.publish()

@@ -13,16 +13,25 @@ final class ReplicaHolder: Sendable {
         var applied: RaftRows.Applied
         var machine: FailoverMachine?
         var queueBytes: UInt64
+        var capacity: QueueCapacity
+        var unqueued: [UnqueuedWrites]
+        /// The index through which the state includes every entry of the log.
+        var coveredIndex: UInt64
 
         init(_ state: ReplicaState) {
             applied = state.applied
             machine = state.failover?.committed
             queueBytes = state.queueBytes
+            capacity = state.capacity
+            unqueued = state.unqueued
+            coveredIndex = max(state.applied.lastCommandIndex, state.processedIndex)
         }
     }
 
     /// When the copy for the last rollback was made, which identifies the history of this state; nil without one.
     let rolledBackAt: Timestamp?
+    /// The covered index as of the last sync.
+    let durableIndex: Lock<UInt64>
     private let working: Lock<ReplicaState>
     private let visible: Lock<Published>
 
@@ -30,7 +39,9 @@ final class ReplicaHolder: Sendable {
         let state = try ReplicaState(transaction)
         rolledBackAt = transaction.lastRollback
         working = Lock(state)
-        visible = Lock(Published(state))
+        let published = Published(state)
+        visible = Lock(published)
+        durableIndex = Lock(published.coveredIndex)
     }
 
     var published: Published { visible.withLock { $0 } }
@@ -63,6 +74,14 @@ final class ReplicaHolder: Sendable {
             try state.store(&transaction)
             return results
         }
+    }
+
+    /// Records that the entries through `index` include no further command; no entries may be applied during the call.
+    func cover(through index: UInt64, in store: ReplayStore) async throws(HoldfastError) {
+        guard index > published.coveredIndex else { return }
+        try await store.transact { (transaction) throws(HoldfastError) in try transaction.setProcessedIndex(index) }
+        working.withLock { $0.processedIndex = index }
+        publish()
     }
 
     /// Makes the applied state visible to readers; call it after the commit.

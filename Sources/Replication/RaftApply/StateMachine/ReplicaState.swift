@@ -17,11 +17,18 @@ struct ReplicaState: Sendable {
     var digests: [UInt64] = []
     /// The stored size of all queues.
     var queueBytes: UInt64
+    var capacity: QueueCapacity
+    var unqueued: [UnqueuedWrites]
+    /// See `Superblock.processedIndex`.
+    var processedIndex: UInt64
 
     /// Loads the state from the rows of a store.
     init(_ transaction: borrowing StoreTransaction) throws(HoldfastError) {
         applied = try RaftRows.Applied.read(try transaction.row(RaftRows.appliedKey, in: .raft))
         queueBytes = transaction.queueBytes
+        capacity = QueueCapacity(transaction)
+        unqueued = transaction.unqueued
+        processedIndex = transaction.processedIndex
         try Self.checkVersion(applied.version)
         sessions = try SessionTable(transaction, applied)
         var digests: [UInt64] = []
@@ -55,10 +62,13 @@ struct ReplicaState: Sendable {
 
     /// Writes the applied index and the changed sessions, in the same transaction as the effects of the entries.
     mutating func store(_ transaction: inout StoreTransaction) throws(HoldfastError) {
+        try transaction.storeAllSingles()
         try sessions.store(&transaction)
         (applied.sum, applied.stagedBytes) = (sessions.sum, sessions.stagedBytes)
         try transaction.put(applied.encoded(), key: RaftRows.appliedKey, in: .raft)
         (failover, queueBytes) = (transaction.core.failover, transaction.queueBytes)
+        capacity = QueueCapacity(transaction)
+        unqueued = transaction.unqueued
     }
 
     // MARK: Applying
@@ -74,11 +84,36 @@ struct ReplicaState: Sendable {
     ) throws(HoldfastError) -> AppliedEntry {
         // A second execution of an entry would make this replica diverge, and would be stored.
         precondition(entry.index > applied.lastCommandIndex, "entry \(entry.index) is executed after \(applied.index)")
-        let outcome = try outcome(of: envelope, at: entry.index, digest, &transaction)
+        let result: AppliedEntry
+        if envelope.kind == CommittedAppend.kind {
+            try append(envelope, at: entry.index, &transaction)
+            result = AppliedEntry(index: entry.index, id: nil, outcome: .executed([]))
+        } else {
+            // A command must see the same queues on each replica, wherever its transaction began.
+            try transaction.storeAllSingles()
+            let outcome = try outcome(of: envelope, at: entry.index, digest, &transaction)
+            result = AppliedEntry(index: entry.index, id: envelope.id, outcome: outcome)
+        }
         applied.index = entry.index
         applied.term = entry.term
         applied.command = XXH3.hash128(entry.command.span)
-        return AppliedEntry(index: entry.index, id: envelope.id, outcome: outcome)
+        return result
+    }
+
+    /// Executes a ``CommittedAppend``.
+    ///
+    /// Its time comes from a single clock, so it neither moves the log's time nor makes other entries expire.
+    private func append(_ envelope: CommandEnvelope, at index: UInt64, _ transaction: inout StoreTransaction)
+        throws(HoldfastError)
+    {
+        let append = try format("A committed append") { () throws(FormatError) in try CommittedAppend(envelope) }
+        try transaction.appendCommitted(
+            append.writes,
+            to: append.regions,
+            at: index,
+            enqueuedAt: max(append.time, applied.time),
+            now: applied.time
+        )
     }
 
     private mutating func outcome(

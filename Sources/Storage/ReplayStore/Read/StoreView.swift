@@ -137,6 +137,8 @@ package struct StoreView: RowReader, ~Copyable {
     private static func readSuperblock(_ source: RowSource) throws(HoldfastError) -> Superblock {
         var rows: [Superblock.Name: [UInt8]] = [:]
         for name in Superblock.Name.allCases where name != .comparison {
+            // Every read loads the superblock, so a local store, whose mode is 0, does not look for a replica's rows.
+            if name.isOfReplica, rows[.mode]?.first == 0 { continue }
             rows[name] = try row(Key.text(name.rawValue), .superblock, source)
         }
         var superblock = try format("The superblock") { () throws(FormatError) in

@@ -323,6 +323,10 @@ struct CheckedWrites: Sendable {
     /// The bytes of a write's key, value and clock.
     private typealias Sizes = (key: Int, value: Int, clock: Int)
 
+    static func isTooLarge(_ write: NewWrite) -> Bool {
+        areTooLarge((write.key.count, write.value.count, write.clock.count))
+    }
+
     private static func areTooLarge(_ sizes: Sizes) -> Bool {
         sizes.key > OutstandingWrite.keySizeMax || sizes.value > OutstandingWrite.valueSizeMax
             || sizes.clock > OutstandingWrite.clockSizeMax

@@ -19,7 +19,7 @@ extension StoreTransaction {
         change(queue)
     }
 
-    mutating func storeAllSingles() throws(HoldfastError) {
+    package mutating func storeAllSingles() throws(HoldfastError) {
         for queue in core.touchedQueues { try storeSingles(queue) }
     }
 

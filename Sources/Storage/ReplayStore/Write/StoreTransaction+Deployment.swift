@@ -49,6 +49,7 @@ extension StoreTransaction {
             try addRegion(region, limits: limits ?? .unlimited, startPosition: max(1, start))
             // The region must not become the primary until its database has reported its position in the log.
             if core.superblock.hasWAL { _ = try markResync(try queue(region), now: now) }
+            if unqueued.contains(where: { $0.region == region }) { _ = try markResync(try queue(region), now: now) }
         }
         try trimHistory()
     }
@@ -121,6 +122,7 @@ extension StoreTransaction {
     package mutating func clearResync(_ region: RegionID) throws(HoldfastError) {
         try changeRow(of: region) { $0.needsResync = false }
         try forgetMarkByMove(of: try queue(region))
+        try forgetUnqueued(of: region)
     }
 
     /// Changes a region's row, and writes it only if it is different afterwards.

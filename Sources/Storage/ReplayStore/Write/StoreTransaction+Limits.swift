@@ -75,21 +75,23 @@ extension StoreTransaction {
             excess.keep(stored: limit - bytes)
         }
         if let cutoff = Self.cutoff(queue.row, core.superblock.clock, now: now) {
-            guard dropsOldest(queue) else {
-                throw .full(
-                    region,
-                    limit: .age,
-                    "The oldest entry for region '\(region)', position \(queue.row.headPosition), has been queued for "
-                        + "longer than the age limit of \(limits.ageMaxMilliseconds ?? 0) ms. "
-                        + "\(ErrorText.nothingQueued). \(Self.makeRoom)"
-                )
-            }
+            guard dropsOldest(queue) else { throw Self.tooOld(region, queue.row) }
             excess.before = cutoff
         }
         return excess
     }
 
-    private static let makeRoom = "Wait until the region has received its queue, or raise the limit."
+    /// The error for an append to a queue whose oldest entry has exceeded the age limit.
+    static func tooOld(_ region: RegionID, _ row: RegionRow) -> HoldfastError {
+        .full(
+            region,
+            limit: .age,
+            "The oldest entry for region '\(region)', position \(row.headPosition), has been queued for longer than "
+                + "the age limit of \(row.limits.ageMaxMilliseconds ?? 0) ms. \(ErrorText.nothingQueued). \(makeRoom)"
+        )
+    }
+
+    static let makeRoom = "Wait until the region has received its queue, or raise the limit."
 
     /// The advice for a call that does not fit even into an empty queue.
     private static func tooMuch(_ limit: UInt64, _ entries: UInt64, _ what: String) -> String {

@@ -1,3 +1,4 @@
+private import Bytes
 package import RegionFailover
 internal import ReplayFormat
 
@@ -36,14 +37,7 @@ extension StoreTransaction {
         }
         let origin = oldest.ownOrigin ?? RegionID(stringLiteral: "\(storeID).\(oldest.row.number)")
         oldest.ownOrigin = origin
-        var last = SeenRanges.Number(incarnation: 0, sequence: 0)
-        for queue in queues { last = max(last, try seen(queue, origin).ranges.last ?? last) }
-        if last.sequence > .max - UInt64(writes.count) {
-            // The sequence would overflow, so start a new incarnation. This happens only if a caller has appended huge
-            // sequence numbers under the store's own origin.
-            guard last.incarnation < .max else { throw .noNumbers(oldest.region, origin) }
-            last = SeenRanges.Number(incarnation: last.incarnation + 1, sequence: 0)
-        }
+        let last = try lastNumber(of: origin, in: queues, before: writes.count)
         // The store cannot tell whether it was rolled back to a snapshot or a copy while it was closed, in which case
         // receivers have seen the next numbers already. So each opening starts at a number that is derived from the time.
         let start = oldest.numbersFrom ?? WriteIdentity.firstSequence(at: now)
@@ -54,6 +48,55 @@ extension StoreTransaction {
             sequence: max(last.sequence + 1, start)
         )
         return NewWrite.numbered(writes, from: first)
+    }
+
+    /// The first of `count` consecutive identities for writes that an application has committed to a replicated log.
+    ///
+    /// It depends only on the replicated state and on `time`, so it is the same on all replicas. `queues` must be
+    /// sorted by their numbers.
+    mutating func committedIdentity(
+        for count: Int,
+        in queues: [QueueState],
+        at time: Timestamp
+    ) throws(HoldfastError) -> WriteIdentity {
+        let origin = committedOrigin(of: queues)
+        let last = try lastNumber(of: origin, in: queues, before: count)
+        // An origin recurs in a cluster that was created again, and for a region that was added again after a rollback.
+        // Receivers may know its earlier numbers, so the first one is derived from the time.
+        let sequence = last.sequence > 0 ? last.sequence + 1 : max(1, WriteIdentity.firstSequence(at: time))
+        return WriteIdentity(origin: origin, incarnation: last.incarnation, sequence: sequence)
+    }
+
+    /// The origin of the committed writes for exactly these queues.
+    ///
+    /// Each set of queues has its own origin, so that no region sees gaps for the writes that only others receive. A
+    /// rollback changes the start positions, and with them the origin.
+    private func committedOrigin(of queues: [QueueState]) -> RegionID {
+        let numbers = queues.lazy.map(\.row.number)
+        if let cached = queues[0].committedOrigin, cached.queues.elementsEqual(numbers) { return cached.origin }
+        var bytes: [UInt8] = []
+        for queue in queues {
+            bytes.append(bigEndian: queue.row.number)
+            bytes.append(bigEndian: queue.row.startPosition)
+        }
+        let origin = RegionID(stringLiteral: "\(storeID).\(hexadecimal(XXH3.hash64(bytes.span)))")
+        queues[0].committedOrigin = (Array(numbers), origin)
+        return origin
+    }
+
+    /// A number of `origin` after which `count` sequences are unused in all of `queues`.
+    private mutating func lastNumber(
+        of origin: RegionID,
+        in queues: [QueueState],
+        before count: Int
+    ) throws(HoldfastError) -> SeenRanges.Number {
+        var last = SeenRanges.Number(incarnation: 0, sequence: 0)
+        for queue in queues { last = max(last, try seen(queue, origin).ranges.last ?? last) }
+        guard last.sequence > .max - UInt64(count) else { return last }
+        // The sequence would overflow, so start a new incarnation. This happens only if a caller has appended huge
+        // sequence numbers under the store's own origin.
+        guard last.incarnation < .max else { throw .noNumbers(queues[0].region, origin) }
+        return SeenRanges.Number(incarnation: last.incarnation + 1, sequence: 0)
     }
 
     /// The highest sequence of `origin` that any queue has accepted in incarnation 0; 0 if there is none.

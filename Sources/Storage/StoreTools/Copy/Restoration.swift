@@ -58,6 +58,8 @@ package struct Restoration: Sendable, Hashable {
 
     func change(_ superblock: inout Superblock, of view: borrowing StoreView) throws(HoldfastError) {
         (superblock.store, superblock.backedUp) = (identity, nil)
+        // The index belongs to the source's log.
+        superblock.processedIndex = 0
         if let source = try view.deployment() { superblock.setFeatures(for: try restored(source).leases) }
         if positionGap != nil { superblock.incompatibleFeatures |= Superblock.startPositionFeature }
         if let log {
@@ -66,6 +68,7 @@ package struct Restoration: Sendable, Hashable {
         } else if try !view.hasNoDeployment() {
             // A replica that was never configured keeps its mode, because a local store needs a configuration.
             superblock.mode = .local
+            superblock.unqueued = []
         }
     }
 

@@ -107,6 +107,8 @@ struct SalvagedRows {
             return (try? OutboxRecord(decoding: fields.span))?.isOlder(than: known) ?? true
         // The versions have no order, so keep the one that withholds the evidence of times.
         case .clock: return (try? StoreClock(decoding: known.span))?.isSetBack == true
+        // The last 8 bytes are the highest log index in the row.
+        case .processed, .unqueued: return fields.suffix(8).lexicographicallyPrecedes(known.suffix(8))
         case .store, .mode, .incomplete, .backup, .comparison: return false
         }
     }
@@ -122,11 +124,12 @@ struct SalvagedRows {
     func newSuperblock(store: StoreID, now: Timestamp) -> Superblock {
         var new = Superblock(store: store, created: now)
         var found = [Superblock.Name: [UInt8]](uniqueKeysWithValues: new.encoded())
-        for name in [.store, .mode, .outbox, .backup] as [Superblock.Name] {
+        for name in [.store, .mode, .outbox, .backup, .unqueued] as [Superblock.Name] {
             found[name] = superblock[name] ?? found[name]
         }
         if let old = try? Superblock(decoding: { (name) throws(FormatError) in found[name] }) {
             (new.created, new.mode, new.outbox) = (old.created, old.mode, old.outbox)
+            new.unqueued = old.unqueued
             new.backedUp = old.backedUp
         }
         let clock = superblock[.clock].flatMap { fields in try? StoreClock(decoding: fields.span) }

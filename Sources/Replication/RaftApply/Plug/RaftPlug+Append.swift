@@ -1,0 +1,74 @@
+internal import Holdfast
+public import RegionFailover
+public import ReplayFormat
+public import ReplayStore
+
+extension RaftPlug {
+    /// Checks that there is room for writes, before the application proposes the entry that will queue them.
+    ///
+    /// This is the only backpressure, because a committed write is never refused. The check covers the sizes, the
+    /// regions, the limits of their queues, and the disk reserve of every member. It reads only this member's memory,
+    /// and never blocks. It reserves nothing, so a queue can exceed its limit by the entries that have passed the check
+    /// and have not reached this member yet.
+    ///
+    /// - Returns: The time to put into the entry, for ``apply(appending:to:at:time:)``.
+    /// - Throws: `HoldfastError`, with `full`, `tooLarge`, `unknownRegion`, `notConfigured`, `invalidConfiguration` if
+    ///   `regions` is empty or has duplicates, `illegalTransition` under write-ahead replication, `logUnavailable` if
+    ///   this member's disk hangs, `closed`, or the reason why the member has stopped. Do not propose the entry then.
+    @discardableResult
+    public func checkAppend(_ writes: [NewWrite], to regions: [RegionID]) throws(HoldfastError) -> Timestamp {
+        let stateMachine = replica.stateMachine
+        if let failure = stateMachine.failure { throw failure }
+        try replica.checkDisk()
+        let (state, pending) = engine.appends.usage(beyond: stateMachine.holder)
+        guard state.machine != nil else { throw .noDeployment }
+        try state.capacity.check(writes, to: regions, after: pending, now: state.applied.time)
+        let added = UInt64(regions.count) * QueueCapacity.Usage(writes).bytes
+        try replica.checkRoomForAppend(of: pending.values.reduce(added) { $0 + $1.bytes })
+        // The log's time may still have to jump over an outage, which would make the writes expire at once. A wall clock
+        // that is ahead only makes them expire late.
+        return max(replica.clock.now.time, Timestamp(milliseconds: replica.clock.source.wallMilliseconds))
+    }
+
+    /// Queues writes as the effect of one of the application's own entries.
+    ///
+    /// Call it where your state machine applies the entry, so that your data and the queues change in one step and in
+    /// the order of the log. **Every member must make the same call for the same index**, and at most one call for each
+    /// index. An index that was applied already has no effect. After a restart, repeat the calls for all entries after
+    /// the last snapshot or after ``durableIndex``, even if your own state has them.
+    ///
+    /// The writes get consecutive identities. They are queued even beyond a limit whose policy is `reject`, so call
+    /// ``checkAppend(_:to:)`` before you propose the entry. A write that is too large, or whose region is not configured,
+    /// is logged and shown in the health report, and the region is marked as needing a resynchronisation. The entry's
+    /// other writes and regions are not affected.
+    ///
+    /// Like ``apply(_:at:)``, the call returns before the writes are queued, and blocks while 32 MiB are waiting.
+    ///
+    /// - Parameters:
+    ///   - writes: All writes of the entry, in order.
+    ///   - regions: The regions that must receive them, in any order.
+    ///   - index: The index of the entry in the log, from 1.
+    ///   - time: A time that is stored in the entry, usually the result of ``checkAppend(_:to:)``. Never read a clock
+    ///     for it here. The age of the writes counts from this time or from the log's time, whichever is later.
+    /// - Throws: `HoldfastError`, with `invalidConfiguration` for index 0 or for a second, different call with the same
+    ///   index; its writes are not queued. Otherwise `closed`, or the reason why the member has stopped. Every snapshot
+    ///   then fails too, so the log keeps the entry for the next start.
+    public func apply(
+        appending writes: [NewWrite],
+        to regions: [RegionID],
+        at index: UInt64,
+        time: Timestamp
+    ) throws(HoldfastError) {
+        if let failure = replica.stateMachine.failure { throw failure }
+        guard index > 0 else {
+            throw .invalid(field: "index", "Log indices begin at 1, and this one is 0. Nothing was queued.")
+        }
+        var entry = LogEntry(index: index, command: [])
+        if !writes.isEmpty, !regions.isEmpty {
+            let append = CommittedAppend(writes, to: regions, time: time)
+            entry.command = append.encoded()
+            try engine.appends.add(append, as: entry)
+        }
+        engine.handed.put(entry, canWait: true)
+    }
+}
