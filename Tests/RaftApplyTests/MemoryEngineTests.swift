@@ -20,4 +20,15 @@ import Testing
         let suite = RaftPlugConformance(secondsMax: 10) { try DefectiveCluster(defect) }
         #expect(await MemoryLogTests.failure(of: suite.cases, defect.rule) != nil, "\(defect) passes")
     }
+
+    static let application = RaftPlugConformance { try MemoryApplication() }
+
+    @Test("an application with its own entries passes the suite", arguments: Rounds.allInCI(application.cases))
+    func applicationConforms(case: ConformanceCase) async throws { try await `case`.run() }
+
+    @Test("the suite finds each defect of an application", arguments: MemoryApplication.Defect.allCases)
+    func catchesApplication(defect: MemoryApplication.Defect) async {
+        let suite = RaftPlugConformance { try MemoryApplication(defect) }
+        #expect(await MemoryLogTests.failure(of: suite.cases, defect.rule) != nil, "\(defect) passes")
+    }
 }

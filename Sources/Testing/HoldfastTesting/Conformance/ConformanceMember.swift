@@ -51,10 +51,16 @@ enum ConformanceWrites {
 
     /// Throws unless the queue has exactly one write for each of `numbers`, in any order.
     ///
-    /// `who` names the replica in the failure message.
-    static func check(_ controller: ReplicatedController, has numbers: ClosedRange<Int>, _ who: String) async throws {
+    /// `who` names the replica in the failure message. `mayRepeat` selects the writes that can be in the log twice.
+    static func check(
+        _ controller: ReplicatedController,
+        has numbers: ClosedRange<Int>,
+        _ who: String,
+        mayRepeat: (Int) -> Bool = { _ in false }
+    ) async throws {
         let entries = try await controller.head(of: region, entriesMax: .max, bytesMax: .max, .linearizable)
-        let found = entries.compactMap { Int($0.write.keyText) }
+        var seen: Set<Int> = []
+        let found = entries.compactMap { Int($0.write.keyText) }.filter { seen.insert($0).inserted || !mayRepeat($0) }
         let missing = Set(numbers).subtracting(found)
         try demand(missing.isEmpty, "\(who) has lost the writes \(missing.sorted())")
         try demand(found.count, is: numbers.count, "\(who)'s number of writes")

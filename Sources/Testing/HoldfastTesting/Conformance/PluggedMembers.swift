@@ -49,11 +49,38 @@ final class PluggedMembers: Sendable {
     /// Throws unless all three members are running, have equal digests, and have queued one write for each of
     /// `numbers`.
     func check(has numbers: ClosedRange<Int>) async throws {
-        let controllers = try (0..<3).map { try self[$0] }
-        for (member, controller) in controllers.enumerated() {
-            try await ConformanceWrites.check(controller, has: numbers, "member \(member)")
+        for member in 0..<3 { try await check(member, has: numbers) }
+        try await ConformanceWrites.compare(try (0..<3).map { try self[$0] })
+    }
+
+    func check(_ member: Int, has numbers: ClosedRange<Int>) async throws {
+        try await ConformanceWrites.check(try self[member], has: numbers, "member \(member)") {
+            application(for: $0) != nil
         }
-        try await ConformanceWrites.compare(controllers)
+    }
+
+    /// Appends one write for each of `numbers`, one after the other.
+    func append(_ numbers: ClosedRange<Int>, through member: Int) async throws {
+        let controller = try self[member]
+        // An application's check before it proposes is a local read, which must find the configuration.
+        if cluster is any PluggedApplication { try await controller.replica.wait(for: .linearizable) }
+        for number in numbers {
+            if let application = application(for: number) {
+                try await application.put(
+                    "\(number)",
+                    "value \(number)",
+                    for: ConformanceWrites.region,
+                    through: member
+                )
+            } else {
+                try await ConformanceWrites.append(number...number, to: controller)
+            }
+        }
+    }
+
+    /// The application whose own entry makes this write; nil if a controller makes it.
+    private func application(for number: Int) -> (any PluggedApplication)? {
+        number.isMultiple(of: 2) ? cluster as? any PluggedApplication : nil
     }
 
     // MARK: The directories of the state machines

@@ -1,4 +1,5 @@
 public import RaftApply
+public import RegionFailover
 internal import ReplayStore
 
 /// A consensus engine with three members, which `RaftPlugConformance` starts and stops.
@@ -17,6 +18,17 @@ public protocol PluggedCluster: Sendable {
     func changeLeader() async throws
     /// Shuts the engine down at the end of a test case.
     func end() async
+}
+
+/// A cluster whose application has entries of its own, which queue writes with `RaftPlug.apply(appending:to:at:time:)`.
+///
+/// `RaftPlugConformance` makes every second write of each case with such an entry.
+public protocol PluggedApplication: PluggedCluster {
+    /// Proposes, through a running member, an entry of the application that queues one put for `region`.
+    ///
+    /// Return once the entry is committed. Retry while the engine changes its leader; the suite allows for an entry that
+    /// is committed twice.
+    func put(_ key: String, _ value: String, for region: RegionID, through member: Int) async throws
 }
 
 /// A conformance suite for the code that connects an engine to a `RaftPlug`.
@@ -69,24 +81,22 @@ public struct RaftPlugConformance: Sendable {
         [
             plugCase(.entries, "all members have the same state after calls to each of them") { members in
                 for member in 0..<3 {
-                    try await ConformanceWrites.append((10 * member + 1)...(10 * member + 10), to: try members[member])
+                    try await members.append((10 * member + 1)...(10 * member + 10), through: member)
                 }
                 try await members.check(has: 1...30)
             },
             plugCase(.reads, "a linearizable read of any member has every write that was acknowledged before") {
                 members in
                 for number in 1...15 {
-                    try await ConformanceWrites.append(number...number, to: try members[number % 3])
-                    let reader = (number + 1) % 3
-                    try await ConformanceWrites.check(try members[reader], has: 1...number, "member \(reader)")
+                    try await members.append(number...number, through: number % 3)
+                    try await members.check((number + 1) % 3, has: 1...number)
                 }
             },
             plugCase(.outages, "calls complete across a leader change, and each is executed once") { members in
-                let controllers = try (0..<3).map { try members[$0] }
                 try await withThrowingTaskGroup(of: Void.self) { group in
-                    for (member, controller) in controllers.enumerated() {
+                    for member in 0..<3 {
                         let numbers = (40 * member + 1)...(40 * member + 40)
-                        group.addTask { try await ConformanceWrites.append(numbers, to: controller) }
+                        group.addTask { try await members.append(numbers, through: member) }
                     }
                     for _ in 0..<3 { try await members.cluster.changeLeader() }
                     try await group.waitForAll()
@@ -97,7 +107,7 @@ public struct RaftPlugConformance: Sendable {
                 for stopped in 0..<3 {
                     try await members.stop(stopped)
                     let numbers = (10 * stopped + 1)...(10 * stopped + 10)
-                    try await ConformanceWrites.append(numbers, to: try members[(stopped + 1) % 3])
+                    try await members.append(numbers, through: (stopped + 1) % 3)
                     try await members.start(stopped)
                 }
                 try await members.check(has: 1...30)
@@ -111,17 +121,17 @@ public struct RaftPlugConformance: Sendable {
         [
             plugCase(.restarts, "restarted members keep their state, and accept calls") { members in
                 for round in 0..<3 {
-                    try await ConformanceWrites.append((10 * round + 1)...(10 * round + 10), to: try members[round])
+                    try await members.append((10 * round + 1)...(10 * round + 10), through: round)
                     for member in 0..<3 { try await members.stop(member) }
                     for member in 0..<3 { try await members.start(member) }
                 }
                 try await members.check(has: 1...30)
             },
             plugCase(.restarts, "entries that a member had not synced are redelivered after it crashes") { members in
-                try await ConformanceWrites.append(1...10, to: try members[0])
+                try await members.append(1...10, through: 0)
                 try await members.check(has: 1...10)
                 let old = try members.copyState(of: 2)
-                try await ConformanceWrites.append(11...20, to: try members[0])
+                try await members.append(11...20, through: 0)
                 try await members.check(has: 1...20)
                 try await members.stop(2)
                 try members.putBack(old, as: 2)
@@ -129,9 +139,9 @@ public struct RaftPlugConformance: Sendable {
                 try await members.check(has: 1...20)
             },
             plugCase(.repetition, "entries that are redelivered after a snapshot change nothing") { members in
-                try await ConformanceWrites.append(1...10, to: try members[0])
+                try await members.append(1...10, through: 0)
                 try await members.cluster.takeSnapshot(1)
-                try await ConformanceWrites.append(11...20, to: try members[0])
+                try await members.append(11...20, through: 0)
                 try await members.check(has: 1...20)
                 for _ in 0..<2 {
                     try await members.stop(1)
@@ -147,9 +157,9 @@ public struct RaftPlugConformance: Sendable {
     private var snapshots: [ConformanceCase] {
         [
             plugCase(.snapshots, "a snapshot that is older than the state changes nothing") { members in
-                try await ConformanceWrites.append(1...10, to: try members[0])
+                try await members.append(1...10, through: 0)
                 for member in 0..<3 { try await members.cluster.takeSnapshot(member) }
-                try await ConformanceWrites.append(11...20, to: try members[0])
+                try await members.append(11...20, through: 0)
                 try await members.check(has: 1...20)
                 // Many engines restore their last snapshot at each start, before they have a leader.
                 for member in 0..<3 { try await members.stop(member) }
@@ -157,20 +167,19 @@ public struct RaftPlugConformance: Sendable {
                 try await members.check(has: 1...20)
             },
             plugCase(.snapshots, "an empty member gets the state of the others, and the later entries") { members in
-                try await ConformanceWrites.append(1...10, to: try members[0])
+                try await members.append(1...10, through: 0)
                 for member in 0..<3 { try await members.cluster.takeSnapshot(member) }
-                try await ConformanceWrites.append(11...20, to: try members[0])
+                try await members.append(11...20, through: 0)
                 try await members.stop(2)
                 try await members.cluster.wipe(2)
                 try members.wipeState(of: 2)
                 try await members.start(2)
-                try await ConformanceWrites.append(21...30, to: try members[2])
+                try await members.append(21...30, through: 2)
                 try await members.check(has: 1...30)
             },
             plugCase(.snapshots, "a snapshot is written during calls, and a member starts from it") { members in
-                let controller = try members[0]
                 try await withThrowingTaskGroup(of: Void.self) { group in
-                    group.addTask { try await ConformanceWrites.append(1...60, to: controller) }
+                    group.addTask { try await members.append(1...60, through: 0) }
                     for member in 0..<3 { try await members.cluster.takeSnapshot(member) }
                     try await group.waitForAll()
                 }
