@@ -18,6 +18,7 @@ final class Cluster: @unchecked Sendable {
     let configuration: FailoverConfiguration
     /// The regions to which the leader delivers.
     var regions: [any Region] = []
+    var application: KeyValueStore?
     let excuses = Excuses()
     /// When the engine's last election ends; no reports are exchanged before that.
     private(set) var electionEnd: Int64 = 0

@@ -52,6 +52,9 @@ struct Plan: CustomStringConvertible {
         rounds = given.rounds ?? choose(workload == .database ? [4, 8] : [4, 8, 8, 24])
     }
 
+    /// Whether the plugs share their log with a ``KeyValueStore``.
+    var hasApplication: Bool { workload == .queues && setup != .local && setup != .log }
+
     var description: String {
         "\(setup), \(members) members, \(workload)\(hasLimits ? " with limits" : ""), \(rounds) rounds of "
             + faults.map(\.rawValue).joined(separator: " ")

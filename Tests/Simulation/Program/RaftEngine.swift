@@ -6,6 +6,12 @@ import RaftApply
 ///
 /// The log is always correct, and needs a majority of the members.
 final class RaftEngine: @unchecked Sendable {
+    enum Entry {
+        case engine
+        case plug([UInt8])
+        case application(KeyValueStore.Change)
+    }
+
     /// A running member.
     private final class Node: @unchecked Sendable {
         let number: Int
@@ -32,8 +38,8 @@ final class RaftEngine: @unchecked Sendable {
     private let voters: Int
     private let setup: Setup
     private let snapshotEveryEntries: UInt64
-    /// The entries after `trimmed`; the engine's own entries are empty.
-    private(set) var entries: [[UInt8]] = []
+    /// The entries after `trimmed`.
+    private(set) var entries: [Entry] = []
     private var trimmed: UInt64 = 0
     private var nodes: [Node] = []
     /// The index of each member's snapshot, which survives a restart.
@@ -62,6 +68,8 @@ final class RaftEngine: @unchecked Sendable {
             try plug.restore(from: node.snapshotPath(index))
             node.delivered = index
         }
+        // Some engines ask the state machine where to resume.
+        if Bool.random() { node.delivered = max(node.delivered, plug.durableIndex) }
         let isLeading: @Sendable () -> Bool = { [self] in leader === node || now < node.leadsUntil }
         let readIndex: @Sendable () async throws -> UInt64 = { [self] in
             try await network.call(from: endpoint, to: self.endpoint, timeoutMilliseconds: 3000) { [self] in
@@ -74,12 +82,14 @@ final class RaftEngine: @unchecked Sendable {
             readIndex: [.plugWithReadIndex, .plugWithBoth].contains(setup) ? readIndex : nil
         ) { [self] entry in
             try checkLeader()
-            network.send(from: endpoint, to: self.endpoint.host) { [self] in if leader != nil { append(entry) } }
+            network.send(from: endpoint, to: self.endpoint.host) { [self] in if leader != nil { append(.plug(entry)) } }
         }
         nodes.append(node)
         if nodes.count == 1 { Task { while !nodes.isEmpty, await pause(200) { tick() } } }
         Task { for await _ in node.commits.stream { await deliver(to: node) } }
     }
+
+    var randomMember: (plug: RaftPlug, endpoint: Endpoint)? { nodes.randomElement().map { ($0.plug, $0.endpoint) } }
 
     /// Forgets the snapshot of a member that has lost its disk.
     func wipe(_ number: Int) { snapshots[number] = nil }
@@ -106,14 +116,20 @@ final class RaftEngine: @unchecked Sendable {
         }
         if leader == nil, hasMajority, now >= electionEnd {
             leader = choose(connected)
-            append([])
+            append(.engine)
         }
         for node in nodes where node.delivered < last { node.commits.continuation.yield() }
     }
 
     // MARK: Entries
 
-    private func append(_ entry: [UInt8]) {
+    /// Commits an entry of the application; returns false if there is no leader.
+    func commit(_ change: KeyValueStore.Change) -> Bool {
+        if leader != nil { append(.application(change)) }
+        return leader != nil
+    }
+
+    private func append(_ entry: Entry) {
         entries.append(entry)
         for node in nodes { node.commits.continuation.yield() }
     }
@@ -126,8 +142,7 @@ final class RaftEngine: @unchecked Sendable {
         while node.delivered >= trimmed, node.delivered < last, !node.endpoint.isDead {
             let entry = entries[Int(node.delivered - trimmed)]
             node.delivered += 1
-            // Some engines pass their own entries on, and others leave gaps.
-            if !entry.isEmpty || node.number.isMultiple(of: 2) { node.plug.apply(entry, at: node.delivered) }
+            apply(entry, on: node)
         }
         guard node.delivered >= snapshots[node.number, default: 0] + snapshotEveryEntries, !node.isWritingSnapshot
         else { return }
@@ -136,6 +151,18 @@ final class RaftEngine: @unchecked Sendable {
             writeSnapshot(of: node.number)
             await pause(1000)
             node.isWritingSnapshot = false
+        }
+    }
+
+    private func apply(_ entry: Entry, on node: Node) {
+        switch entry {
+        // Some engines pass their own entries on, and others leave gaps.
+        case .engine: if node.number.isMultiple(of: 2) { node.plug.apply([], at: node.delivered) }
+        case .plug(let bytes): node.plug.apply(bytes, at: node.delivered)
+        case .application(let change):
+            // The member's program reports a plug that has stopped.
+            let regions = change.regions.shuffled()
+            try? node.plug.apply(appending: change.writes, to: regions, at: node.delivered, time: change.time)
         }
     }
 
@@ -165,7 +192,7 @@ final class RaftEngine: @unchecked Sendable {
         entries = []
         if let restored { unlink(restored.path) }
         restored = (trimmed, path)
-        append([])
+        append(.engine)
     }
 
     private func installSnapshot(on node: Node) {

@@ -10,6 +10,7 @@ enum RarePath: String, CaseIterable {
     case changeOfLeader, memberGaveWay, waitForSpace, installedSnapshot, trimmedLog
     case repeatedBatch, repeatedAppend, fullQueue, expiredWrites
     case namedPrimary, lateAcknowledgement
+    case refusedChange, comparedMap, resynchronisedMap
 }
 
 let report = Report()

@@ -11,6 +11,7 @@ final class Restorer: @unchecked Sendable {
         let began: Int64
         /// The backup has this epoch or a later one.
         let epoch: UInt64
+        let dataset: KeyValueStore.Dataset
     }
 
     private let cluster: Cluster
@@ -71,6 +72,7 @@ final class Restorer: @unchecked Sendable {
         report.note("The plugs are rolled back by \((now - backup.began) / 1000) s.")
         cluster.rollbacks.append(backup.began...now)
         raft.restore(from: copy)
+        cluster.application?.dataset = backup.dataset
         await clearMarks(primary: last.actingPrimary)
     }
 
@@ -78,10 +80,11 @@ final class Restorer: @unchecked Sendable {
         if let backup { unlink(backup.path) }
         while true {
             let (path, began) = (newPath(), now)
+            let dataset = cluster.application?.dataset ?? [:]
             if let plug = raft.leadingPlug, let epoch = try? await ReplicatedController(plug).machine().epoch,
                 (try? plug.snapshot(to: path)) != nil
             {
-                let new = Backup(path: path, began: began, epoch: epoch)
+                let new = Backup(path: path, began: began, epoch: epoch, dataset: dataset)
                 backup = new
                 return new
             }
@@ -162,7 +165,8 @@ final class Restorer: @unchecked Sendable {
         }
         unmarked += regions.filter { !$0.needsResync && $0.region != primary }.map(\.region)
         if state.leases.awaitsPrimary { report.count(.namedPrimary) }
-        for region in [primary] + cluster.configuration.regions {
+        // The application resynchronises its regions itself.
+        for region in [primary] + cluster.configuration.regions where !KeyValueStore.regions.contains(region) {
             _ = await client.retrying { try await $0.deployment.clearResync(region) }
         }
     }

@@ -20,7 +20,8 @@ final class Scenario: @unchecked Sendable {
     init(_ plan: Plan) throws {
         let regions: [RegionID] = ["us", "eu", "ap"]
         // These queues belong to clients that send no heartbeats, so they are never promoted.
-        let passive = plan.workload == .queues ? [PullConsumer.region, ExpiryCheck.region, Nemesis.bulkRegion] : []
+        var passive = plan.workload == .queues ? [PullConsumer.region, ExpiryCheck.region, Nemesis.bulkRegion] : []
+        if plan.hasApplication { passive += KeyValueStore.regions }
         var configuration = FailoverConfiguration(local: "us", regions: regions + passive, automaticFailover: true)
         configuration.leaseMilliseconds = plan.leaseMilliseconds
         self.plan = plan
@@ -31,6 +32,7 @@ final class Scenario: @unchecked Sendable {
             case .database: try DatabaseWorkload(regions, cluster)
             }
         cluster.regions = workload.regions
+        if plan.hasApplication { cluster.application = KeyValueStore(cluster) }
         nemesis = Nemesis(cluster, victim: plan.victim)
         monitor = Monitor(cluster)
     }
@@ -43,6 +45,7 @@ final class Scenario: @unchecked Sendable {
             try await $0.deployment.configure(configuration, limits: nil, force: false, ifEpoch: nil)
         }
         try await workload.start()
+        if plan.hasLimits { try await cluster.application?.setLimits() }
         Task { await monitor.run() }
         await pause(cluster.configuration.suspectAfterMilliseconds)
         await expectRecovery()
@@ -56,6 +59,7 @@ final class Scenario: @unchecked Sendable {
         let (count, epoch) = (faults.count, monitor.epoch)
         var injections: [Injection] = []
         nemesis.beginRound()
+        cluster.application?.start()
         for fault in faults {
             await pause(0...(injections.isEmpty ? 1000 : 15_000))
             injections.append(try nemesis.inject(fault))
@@ -87,6 +91,7 @@ final class Scenario: @unchecked Sendable {
         if count == 1, !injections[0].mayChangePrimary, monitor.epoch != epoch {
             report.fail("A healthy primary has lost its role.")
         }
+        await cluster.application?.stopAndCompare(afterRestore: faults.contains(where: \.restores))
     }
 
     /// A primary that has just been cut off has sent its last heartbeat at most one renewal of its lease ago.
