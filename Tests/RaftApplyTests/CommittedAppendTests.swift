@@ -110,7 +110,7 @@ import Testing
         let cluster = try await RollbackCluster()
         try cluster.commit([write], to: ["us", "eu"], time: time)
         let identity = WriteIdentity(
-            origin: "19b936b7-fa7b-fbe6-40a1-bb0eae47d492.9ec686af8773f88d",
+            origin: "19b936b7-fa7b-fbe6-40a1-bb0eae47d492.x9ec686af8773f88d",
             incarnation: 0,
             sequence: 1 << 52
         )
@@ -119,6 +119,20 @@ import Testing
     }
 
     // MARK: Time and limits
+
+    @Test("the times of entries, which need not have the log's order, do not decide which write is newer")
+    func newerWrite() async throws {
+        let cluster = try await RollbackCluster()
+        let time = cluster.plugs[0].replica.stateMachine.time.advanced(by: Self.hour)
+        try cluster.commit([.put("k", "old")], time: time.advanced(by: 5))
+        try cluster.commit([.put("k", "new")], time: time)
+        let entries = try await cluster.entries
+        let new = WriteAge(entries[1], in: 1, from: nil, hasOrderedTimes: true)
+        for (queue, order) in [(UInt32(1), WriteOrder.older), (2, .unknown)] {
+            #expect(WriteAge(entries[0], in: queue, from: nil, hasOrderedTimes: true).order(to: new) == order)
+        }
+        #expect(try await cluster.end())
+    }
 
     @Test("an entry's time neither moves the log's time nor makes a write expire") func time() async throws {
         let cluster = try await RollbackCluster()

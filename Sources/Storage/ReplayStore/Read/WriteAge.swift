@@ -18,6 +18,10 @@ package struct WriteAge: Sendable {
     private var timestamp = Timestamp.latest
     /// The write's own timestamp, or else the earliest time at which it is known to have existed.
     private var madeBy = Timestamp.latest
+    /// Whether an application's log entry queued the write.
+    ///
+    /// Its time was then taken before the log ordered it, so it is no evidence against the writes of other queues.
+    private var hasProposalTime = false
 
     /// The age of a write of which only the identity is known, such as an exported one.
     package init(_ identity: WriteIdentity?) {
@@ -35,7 +39,8 @@ package struct WriteAge: Sendable {
         place = first.isKnown ? first : nil
         let time = acceptedAt
         present = (queue, entry.position)
-        if hasOrderedTimes { accepted = (time ?? .earliest, time ?? entry.enqueuedAt) }
+        hasProposalTime = entry.write.origin.assignedKind == UInt8(ascii: "x")
+        if hasOrderedTimes, !hasProposalTime { accepted = (time ?? .earliest, time ?? entry.enqueuedAt) }
         timestamp = entry.write.timestamp ?? .latest
         madeBy = entry.write.timestamp ?? time ?? entry.enqueuedAt
     }
@@ -65,7 +70,7 @@ package struct WriteAge: Sendable {
         var source = Provenance(queue: queue, position: position, isFirst: false)
         source.isFirst = place.map { $0.isFirst && $0.isInQueue(of: source) && $0.position == position } ?? false
         source.store = store
-        if store == nil { source.time = acceptedAt }
+        if store == nil, !hasProposalTime { source.time = acceptedAt }
         return source
     }
 

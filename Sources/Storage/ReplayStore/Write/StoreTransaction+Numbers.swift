@@ -70,7 +70,7 @@ extension StoreTransaction {
     /// The origin of the committed writes for exactly these queues.
     ///
     /// Each set of queues has its own origin, so that no region sees gaps for the writes that only others receive. A
-    /// rollback changes the start positions, and with them the origin.
+    /// rollback changes the start positions, and with them the origin. ``WriteAge`` recognises it by the letter x.
     private func committedOrigin(of queues: [QueueState]) -> RegionID {
         let numbers = queues.lazy.map(\.row.number)
         if let cached = queues[0].committedOrigin, cached.queues.elementsEqual(numbers) { return cached.origin }
@@ -79,7 +79,7 @@ extension StoreTransaction {
             bytes.append(bigEndian: queue.row.number)
             bytes.append(bigEndian: queue.row.startPosition)
         }
-        let origin = RegionID(stringLiteral: "\(storeID).\(hexadecimal(XXH3.hash64(bytes.span)))")
+        let origin = RegionID(stringLiteral: "\(storeID).x\(hexadecimal(XXH3.hash64(bytes.span)))")
         queues[0].committedOrigin = (Array(numbers), origin)
         return origin
     }
