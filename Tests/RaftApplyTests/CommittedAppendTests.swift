@@ -145,6 +145,8 @@ import Testing
         #expect(try await keys(cluster) == [1, 2])
         #expect(try await cluster.entries.last?.enqueuedAt == future)
         #expect(cluster.plugs[1].replica.stateMachine.time < future)
+        try cluster.commit(puts(3...3), time: Timestamp(milliseconds: 1000 * future.milliseconds))
+        #expect(try await cluster.entries[2].enqueuedAt < future)
         #expect(try await cluster.end())
     }
 

@@ -22,6 +22,11 @@ struct CommittedAppend: Sendable {
         self.time = time
     }
 
+    /// Whether the time is before the year 2200; a later one is in a smaller unit than milliseconds.
+    ///
+    /// Such a write would never expire, and its sequence number would be too large for some parsers of JSON.
+    var hasPlausibleTime: Bool { time.milliseconds < 7_258_118_400_000 }
+
     func encoded() -> [UInt8] {
         var bytes: [UInt8] = []
         bytes.reserveCapacity(writes.reduce(32 + 64 * regions.count) { $0 + $1.rawBytes + 32 })
@@ -71,7 +76,7 @@ struct CommittedAppend: Sendable {
     }
 
     /// An upper bound on the size of a block with one write, without the write's key, value and clock.
-    static let blockBytesMax = 256
+    private static let blockBytesMax = 256
 }
 
 extension [UInt8] {

@@ -111,7 +111,7 @@ struct ReplicaState: Sendable {
             append.writes,
             to: append.regions,
             at: index,
-            enqueuedAt: max(append.time, applied.time),
+            enqueuedAt: append.hasPlausibleTime ? max(append.time, applied.time) : applied.time,
             now: applied.time
         )
     }
