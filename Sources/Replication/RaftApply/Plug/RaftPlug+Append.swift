@@ -22,12 +22,13 @@ extension RaftPlug {
         try replica.checkDisk()
         let (state, pending) = engine.appends.usage(beyond: stateMachine.holder)
         guard state.machine != nil else { throw .noDeployment }
-        try state.capacity.check(writes, to: regions, after: pending, now: state.applied.time)
+        let now = replica.clock.now.time
+        try state.capacity.check(writes, to: regions, after: pending, now: now)
         let added = UInt64(regions.count) * QueueCapacity.Usage(writes).bytes
         try replica.checkRoomForAppend(of: pending.values.reduce(added) { $0 + $1.bytes })
         // The log's time may still have to jump over an outage, which would make the writes expire at once. A wall clock
         // that is ahead only makes them expire late.
-        return max(replica.clock.now.time, Timestamp(milliseconds: replica.clock.source.wallMilliseconds))
+        return max(now, Timestamp(milliseconds: replica.clock.source.wallMilliseconds))
     }
 
     /// Queues writes as the effect of one of the application's own entries.
