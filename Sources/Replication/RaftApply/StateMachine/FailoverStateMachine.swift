@@ -401,13 +401,18 @@ private struct Batch: Sendable {
         bytes < AppendCall.shortBytesMax && entries.allSatisfy { Self.isAppend($0.envelope) }
     }
 
+    /// The bytes that an entry may add to the store.
+    private static func size(_ entry: LogEntry, _ envelope: CommandEnvelope) -> Int {
+        envelope.kind == CommittedAppend.kind ? CommittedAppend.storedBytesMax(envelope) : entry.command.count
+    }
+
     private static func isAppend(_ envelope: CommandEnvelope) -> Bool {
         envelope.kind == CommittedAppend.kind || FailoverCommand.isAppend(kind: envelope.kind)
     }
 
     mutating func add(_ entry: LogEntry, _ envelope: CommandEnvelope, _ digest: Hash128?) {
         entries.append((entry, envelope, digest))
-        bytes += entry.command.count
+        bytes += Self.size(entry, envelope)
     }
 
     /// Applies the entries in one transaction, and empties the batch.
@@ -421,8 +426,7 @@ private struct Batch: Sendable {
         // Request disk space only for appends and for commands above 4 KiB. All other commands write little, and must
         // be able to use the store's reserve when the disk is full.
         let puts = items.compactMap { entry, envelope, _ -> Int? in
-            if envelope.kind == CommittedAppend.kind { return CommittedAppend.storedBytesMax(envelope) }
-            return Self.isAppend(envelope) || entry.command.count > 4096 ? entry.command.count : nil
+            Self.isAppend(envelope) || entry.command.count > 4096 ? Self.size(entry, envelope) : nil
         }
         let applied = try await store.transact(adding: puts, isShort: isShort) { (transaction) throws(HoldfastError) in
             try holder.execute(items, &transaction)
