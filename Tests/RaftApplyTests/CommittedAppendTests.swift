@@ -232,6 +232,20 @@ import Testing
 
     // MARK: Equal states
 
+    @Test("the snapshot of a member that began in the middle of the log erases no queues") func emptySnapshot()
+        async throws
+    {
+        let cluster = try await RollbackCluster()
+        try cluster.commit(puts(1...2))
+        let (empty, path) = (try await Plugs.open(cluster.directory.appending("empty")), cluster.newPath())
+        try empty.apply(appending: puts(3...3), to: ["eu"], at: 1_000_000, time: Timestamp(milliseconds: 1))
+        try empty.snapshot(to: path)
+        await empty.close()
+        try #require(throws: HoldfastError.self) { try cluster.plugs[1].restore(from: path) }
+        #expect(try await keys(cluster) == [1, 2])
+        #expect(try await cluster.end())
+    }
+
     @Test("the digests find a member that has missed a call, without any other client", arguments: [0, 1])
     func missedCall(member: Int) async throws {
         let cluster = try await RollbackCluster()

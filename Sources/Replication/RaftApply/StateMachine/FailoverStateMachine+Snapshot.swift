@@ -75,6 +75,7 @@ extension FailoverStateMachine {
                 try FileSystem.syncDirectory(directory.path)
             }
             try manifest.verify(storeAt: place)
+            if !overNewer, machine != nil { try Self.checkHasDeployment(storeAt: place, from: manifest.member) }
             try await replace(with: name)
         } catch {
             // If the new store cannot be removed, the next snapshot or start removes it.
@@ -82,5 +83,17 @@ extension FailoverStateMachine {
             throw error
         }
         return true
+    }
+
+    /// No command removes the deployment, so a later state without one has missed the beginning of the log.
+    private static func checkHasDeployment(storeAt path: String, from member: String) throws(HoldfastError) {
+        let reader = try StoreReader.open(path)
+        guard try reader.withSnapshot({ (view) throws(HoldfastError) in try view.hasNoDeployment() }) else { return }
+        throw HoldfastError(
+            code: .damaged,
+            message:
+                "The snapshot has no regions, so its member '\(member)' has missed entries of the log. It was not "
+                + "installed. Remove that member's state and its data in the engine, and start it again."
+        )
     }
 }
