@@ -92,6 +92,10 @@ import Testing
     )
     func restore(situation: String) async throws { try await simulate(on: situation, rounds: 2) }
 
+    @Test("an application's regions end with its map, although their queues are full") func application() async throws {
+        try await simulate(on: "plugWithBoth --limits true --fault kill --fault wipe", rounds: 2)
+    }
+
     @Test("lost and repeated messages change no write", arguments: ["queues", "database"])
     func unreliableNetwork(workload: String) async throws {
         try await simulate("--setup local --workload \(workload) --overlap 1 --rounds 4 --fault unreliableNetwork")
