@@ -1,20 +1,20 @@
 private import Bytes
 private import FoundationEssentials
 private import Glibc
-internal import Platform
-internal import ReplayStore
+package import Platform
+package import ReplayStore
 
 /// The trailer of a snapshot file that a ``RaftPlug`` writes.
 ///
 /// The file consists of the store's data file, this value as JSON, and the length of the JSON in 8 bytes.
-struct SnapshotFile: Codable {
-    var manifest: SnapshotManifest
+package struct SnapshotFile: Codable, Sendable {
+    package var manifest: SnapshotManifest
     /// The name of the store from which the snapshot was taken, such as `store-1`, in its member's replica directory.
     var store: String
     /// Whether the snapshot is installed even over a newer state.
-    var isRollback: Bool
+    package var isRollback: Bool
     /// The index through which the snapshot covers every entry, including those that are not commands; nil if unknown.
-    var processedIndex: UInt64?
+    package var processedIndex: UInt64?
 
     /// Other releases read and write this JSON, so a key never changes, and a new property must be optional.
     private enum CodingKeys: String, CodingKey {
@@ -38,16 +38,23 @@ struct SnapshotFile: Codable {
         }
     }
 
+    /// Reads the trailer at the end of a file, and the offset at which it begins; returns nil if there is no valid one.
+    package static func find(in file: File) throws(SystemError) -> (trailer: Self, offset: Int64)? {
+        let end = max(0, try file.size() - 8)
+        let length = try file.read(atMost: 8, at: end).reduce(0) { $0 << 8 | UInt64($1) }
+        guard length <= min(UInt64(trailerBytesMax), UInt64(end)) else { return nil }
+        let offset = end - Int64(length)
+        let json = try file.read(atMost: Int(length), at: offset)
+        return (try? JSONDecoder().decode(Self.self, from: Data(json))).map { ($0, offset) }
+    }
+
+    /// Throws `formatTooNew` if the snapshot needs a newer release.
+    package func checkVersion() throws(HoldfastError) { try manifest.checkVersion() }
+
     /// Reads the trailer of a snapshot file.
     init(of path: String) throws(HoldfastError) {
-        let json = try system { () throws(SystemError) -> [UInt8] in
-            let file = try File(regular: path, O_RDONLY)
-            let size = try file.size()
-            let length = try file.read(atMost: 8, at: max(0, size - 8)).reduce(0) { $0 << 8 | UInt64($1) }
-            guard length <= min(UInt64(Self.trailerBytesMax), UInt64(max(0, size - 8))) else { return [] }
-            return try file.read(atMost: Int(length), at: size - 8 - Int64(length))
-        }
-        guard let file = try? JSONDecoder().decode(Self.self, from: Data(json)) else {
+        let found = try system { () throws(SystemError) in try Self.find(in: try File(regular: path, O_RDONLY)) }
+        guard let file = found?.trailer else {
             throw HoldfastError(
                 code: .damaged,
                 message: "'\(path)' is not a complete snapshot of a RaftPlug. Nothing was changed. Fetch it again."
