@@ -18,6 +18,9 @@ struct Dump: ParsableCommand, Interruptible {
             it again, use --consistent, or dump a copy made by 'holdfast backup'. If a block is damaged or missing, or \
             a region's metadata row is older than its queue, the dump stops at that point with exit code 65.
 
+            The store can also be a snapshot file of a RaftPlug. If its trailer, size or checksum is wrong, the \
+            command prints what it can read, and exits with code 65.
+
             Examples:
               holdfast dump ./store > store.jsonl
               holdfast dump ./store --entries-only --values utf8 | head
@@ -48,11 +51,13 @@ struct Dump: ParsableCommand, Interruptible {
     }
 
     func run() throws {
+        let snapshot = try PlugSnapshot.open(argument.store)
         let closed =
-            consistent ? try ClosedStore(argument.store, otherwise: ", or dump without --consistent.") : nil
+            consistent && snapshot == nil
+            ? try ClosedStore(argument.store, otherwise: ", or dump without --consistent.") : nil
         defer { withExtendedLifetime(closed) {} }
         let staleness = consistent ? nil : argument.path.waitForReplica(milliseconds: 30_000)
-        let reader = try closed?.reader ?? StoreLocation(argument.path.given).openReader()
+        let reader = try snapshot?.openReader() ?? closed?.reader ?? StoreLocation(argument.path.given).openReader()
         let header = try reader.dumpHeader(withRows: !entriesOnly)
         var printer = DumpPrinter(entriesOnly: entriesOnly)
         do {
@@ -66,6 +71,8 @@ struct Dump: ParsableCommand, Interruptible {
             try? printer.flush()
             throw error
         }
+        // This comes last, so that a damaged snapshot still yields the rows whose own checksums are right.
+        try snapshot?.verify()
         try staleness?.throwIfTemporary("The dump")
     }
 

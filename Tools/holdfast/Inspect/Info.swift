@@ -2,6 +2,7 @@ import ArgumentParser
 import Holdfast
 import LMDB
 import Platform
+import RaftApply
 import TextFormats
 import Zstd
 
@@ -11,7 +12,8 @@ struct Info: ParsableCommand {
         abstract: "Show a store's identity, acting primary, queued entries and settings.",
         discussion: """
             Works while another process has the store open. With --format prometheus, it prints the store's metrics in \
-            the Prometheus text format, for example for the textfile collector of the node exporter.
+            the Prometheus text format, for example for the textfile collector of the node exporter. For a snapshot \
+            file of a RaftPlug, it also shows the member, the log index, and whether the snapshot is a rollback.
 
             Examples:
               holdfast info ./store
@@ -35,12 +37,15 @@ struct Info: ParsableCommand {
     func run() throws {
         guard format != .prometheus else { return try printMetrics() }
         let reader = try argument.openReader()
-        let (state, size) = (try reader.state(), try reader.size())
+        let snapshot = try PlugSnapshot.open(argument.store)
+        let state = try reader.state()
+        let size = try snapshot.map { UInt64($0.fileBytes) } ?? reader.size()
         let (superblock, machine) = (state.superblock, state.machine)
         let user = try StoreLocation(argument.given).owner()
         let mode = superblock.mode == .local ? "local" : "replicated"
         let primary = machine.actingPrimary
         let format = format.flatMap { Format(rawValue: $0.rawValue) } ?? (Output.isTerminal ? .table : .json)
+        let more = (snapshot?.fields ?? []) + machine.configuration.fields
         try format.print(
             [
                 Field("store", argument.store), Field("uuid", superblock.store.description),
@@ -55,7 +60,7 @@ struct Info: ParsableCommand {
                 Field("lmdb", LMDB.Environment.version), Field("zstd", FrameCodec.version),
                 Field(json: "open", user != nil),
                 Field("openedBy", user, as: "opened by", user.map(Advice.owner) ?? "no process"),
-            ] + machine.configuration.fields
+            ] + more
         )
     }
 
@@ -75,6 +80,29 @@ struct Info: ParsableCommand {
         let output = Output()
         output.text(exposition.text)
         try output.flush()
+    }
+}
+
+extension PlugSnapshot {
+    fileprivate var fields: [Field] {
+        guard let trailer else { return [] }
+        // A copy for a rollback belongs to no member, and its state has no index in the log.
+        let manifest = trailer.manifest
+        let member = manifest.member.isEmpty ? nil : manifest.member
+        let last = max(manifest.index, trailer.processedIndex ?? 0)
+        let index = trailer.isRollback && last == RaftRows.Applied.restoredIndex ? nil : last
+        let json = JSON.object([
+            ("member", member.json), ("index", index.json), ("rollback", trailer.isRollback.json),
+            ("offset", range.lowerBound.json),
+        ])
+        let parts = [
+            "of a RaftPlug", member.map { "by member \($0)" }, index.map { "at index \($0)" },
+            range.lowerBound > 0 ? "after \(counted(UInt64(range.lowerBound), "byte")) of other data" : nil,
+        ]
+        return [
+            Field("snapshot", json, parts.compactMap(\.self).text),
+            Field(text: "rollback", trailer.isRollback ? "yes: members install it even over a newer state" : "no"),
+        ]
     }
 }
 

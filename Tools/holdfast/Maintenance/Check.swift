@@ -13,7 +13,7 @@ struct Check: ParsableCommand {
             --level quick reads the metadata rows and both ends of each queue, and works while another process has the \
             store open. --level full verifies every checksum, position, counter, record of lost entries and hash \
             chain. --level deep also reads every page of the data file. Both full and deep require that no process has \
-            the store open.
+            the store open. For a snapshot file of a RaftPlug, every level also verifies the file's size and checksum.
 
             Nothing is repaired or changed. Findings are printed on standard output, and the exit code is 65 if any of \
             them is an error.
@@ -33,7 +33,8 @@ struct Check: ParsableCommand {
         let lock =
             level == .quick ? nil : try ClosedStore.lock(argument.store, otherwise: ", or check it with --level quick.")
         defer { withExtendedLifetime(lock) {} }
-        var report = try StoreCheck.run(argument.store, level: level)
+        let snapshot = try PlugSnapshot.open(argument.store)
+        var report = try snapshot?.check(level) ?? StoreCheck.run(argument.store, level: level)
         for index in report.findings.indices {
             report.findings[index].message = Advice.naming(argument.store, report.findings[index].message)
             report.findings[index].action = Advice.naming(argument.store, report.findings[index].action)
@@ -44,7 +45,10 @@ struct Check: ParsableCommand {
         case .csv: try format.print(rows: report.findings.map(\.fields))
         case .json, .jsonl: try format.print(report.json(level))
         }
-        if !report.isClean { throw ExitStatus.damaged.exitCode }
+        guard !report.isClean else { return }
+        guard let snapshot else { throw ExitStatus.damaged.exitCode }
+        // A table would wrap this long command, so it is not part of the findings.
+        throw Failure(.damaged, "The snapshot is damaged. Its readable data can be salvaged.", next: snapshot.salvage)
     }
 
     /// The maximum number of findings of one kind in a table, since a truncated file has one per missing page.

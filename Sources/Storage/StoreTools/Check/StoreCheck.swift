@@ -118,9 +118,10 @@ package enum StoreCheck {
         }
     }
 
-    private static func unreadable(_ error: HoldfastError) -> Report {
+    /// The report for damage that concerns the whole file.
+    package static func unreadable(_ error: HoldfastError, code: String = "unreadable") -> Report {
         let action = "Keep a copy of the directory before you change anything."
-        let finding = Finding(code: "unreadable", severity: .error, table: "", message: error.message, action: action)
+        let finding = Finding(code: code, severity: .error, table: "", message: error.message, action: action)
         return Report(findings: [finding])
     }
 }

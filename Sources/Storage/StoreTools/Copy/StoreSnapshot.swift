@@ -11,15 +11,15 @@ package enum StoreSnapshot {
         package var checksum: Hash128
     }
 
-    /// Computes the size and checksum of a file.
+    /// Computes the size and checksum of a file, or of its first `bytesMax` bytes.
     ///
     /// The file is hashed in chunks of 1 MiB with XXH3-128. The checksum is the XXH3-128 of the concatenated chunk
     /// hashes, so the file never has to be in memory at once.
-    package static func checksum(_ path: String) throws(HoldfastError) -> Written {
+    package static func checksum(_ path: String, bytesMax: Int = .max) throws(HoldfastError) -> Written {
         try system { () throws(SystemError) in
             let file = try File(path, O_RDONLY)
             var (bytes, sums) = (0, [UInt8]())
-            while case let piece = try file.read(atMost: 1 << 20), !piece.isEmpty {
+            while case let piece = try file.read(atMost: min(1 << 20, bytesMax - bytes)), !piece.isEmpty {
                 let sum = XXH3.hash128(piece.span)
                 sums.append(bigEndian: sum.high)
                 sums.append(bigEndian: sum.low)

@@ -16,6 +16,8 @@ extension HoldfastError {
         // The store was moved, so do not suggest `init`: a new, empty store at the old path would hide that.
         case .notFound where reason == .movedStore: "ls -la \(shellQuoted(FileSystem.parent(of: path)))"
         case .notFound where Advice.mayMakeStore(at: path): "holdfast init \(store) \(Advice.newRegions)"
+        case .notFound: PlugSnapshot.refusal(of: path)?.next
+        case .damaged where PlugSnapshot.opened != nil: PlugSnapshot.opened?.salvage
         case .invalidConfiguration where field == "reserve" || field == "lock.mdb":
             "rm \(shellQuoted("\(path)/\(field ?? "")"))"
         case .alreadyExists where reason == .unfinishedStore: "rm -r \(store)"
@@ -119,6 +121,7 @@ enum Advice {
 
     /// The message for a path without a store, where `init` is not suggested; `said` is the library's message.
     fileprivate static func missing(_ path: String, _ said: String) -> String {
+        if let refusal = PlugSnapshot.refusal(of: path) { return refusal.message }
         let isRestore = HoldfastTool.subcommand == "restore"
         if isRestore, let advice = BackupFile.advice(for: path) { return advice }
         let noun = isRestore ? "neither a backup nor a store" : "not a store"

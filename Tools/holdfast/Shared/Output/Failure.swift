@@ -36,7 +36,7 @@ struct Failure: Error {
     }
 
     init(_ error: HoldfastError) {
-        var error = error
+        var error = PlugSnapshot.opened?.explaining(error) ?? error
         if error.code == .notFound, let path = error.path, let refused = Self.refusal(path) { error = refused.at(path) }
         (status, next) = (error.status, error.next)
         var (message, more) = error.rendered()

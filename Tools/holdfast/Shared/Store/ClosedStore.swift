@@ -15,7 +15,7 @@ struct ClosedStore {
     /// `otherwise`: The user's alternative to stopping that process. It follows "Stop it" in the error message.
     init(_ path: String, otherwise: String) throws {
         // The reader is opened first, so that a directory without a store gets the right error, and no LOCK file.
-        reader = try StoreReader.open(path)
+        reader = try StoreLocation(path).openReader()
         lock = try Self.lock(path, otherwise: otherwise)
     }
 

@@ -7,7 +7,7 @@ import TextFormats
 /// The path names a store, a replica's directory, or the directory of `holdfast-node`. The two directories differ for a
 /// replica, which switches to a new store subdirectory whenever it installs a snapshot.
 struct StoreLocation: Sendable {
-    /// The directory with `data.mdb`.
+    /// The directory with `data.mdb`, or the file of a ``PlugSnapshot``.
     let store: String
     /// The directory in which a service has its socket.
     let socket: String
@@ -30,7 +30,10 @@ struct StoreLocation: Sendable {
 
     /// Opens the store for reading, without waiting for a replica to catch up with its log.
     func openReader() throws(HoldfastError) -> StoreReader {
-        isRemote ? try RemoteNode(store).openReader() : try StoreReader.open(store)
+        if isRemote { return try RemoteNode(store).openReader() }
+        guard let snapshot = try PlugSnapshot.open(store) else { return try StoreReader.open(store) }
+        try snapshot.verifySize()
+        return try snapshot.openReader()
     }
 
     /// The process that has the store open for writing; nil if there is none.
