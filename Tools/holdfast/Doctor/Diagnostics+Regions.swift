@@ -28,7 +28,7 @@ extension Diagnostics {
             if problems.contains(.silent) || problems.contains(.awaitsReadmission) {
                 explainRole(status, queue, state, errors[queue.region])
             }
-            guard results.count == before else { continue }
+            guard results.count == before, !state.hasUnqueuedWrites(for: queue.region) else { continue }
             let queued = counted(queue.entries, "entry", "entries")
             note(.ok, "region \(queue.region)", "\(status.role.rawValue), \(status.state.rawValue), \(queued) queued.")
         }
@@ -38,16 +38,19 @@ extension Diagnostics {
         note(.warn, "region \(queue.region)", message, action)
     }
 
+    /// Whether a running service accepts the tool's commands for the store.
+    var isServed: Bool {
+        let place = StoreLocation(store)
+        return place.isRemote || holder != nil && FileSystem.isSocket(place.socket + "/" + DataFile.socketName)
+    }
+
     /// Returns advice on how to run a command, which depends on which process has the store open.
     ///
     /// `subcommand`: The words that precede the store's path.
     /// `rest`: The arguments that follow the path.
     private func advice(_ subcommand: String, _ rest: String, _ state: StoreState) -> String {
         let command = "holdfast \(subcommand) \(shellQuoted(store)) \(rest)"
-        let place = StoreLocation(store)
-        if place.isRemote || holder != nil && FileSystem.isSocket(place.socket + "/" + DataFile.socketName) {
-            return "Run: \(command)"
-        }
+        if isServed { return "Run: \(command)" }
         guard state.superblock.mode == .local else {
             return "This store belongs to a replica, so ask its node: holdfast-node status --node URL"
         }
@@ -82,7 +85,9 @@ extension Diagnostics {
 
     private mutating func checkLosses(_ queue: QueueStatistics, _ problems: [RegionProblem], _ state: StoreState) {
         let rest = "\(shellQuoted(store)) --region \(queue.region)"
-        if problems.contains(.needsResync), !state.machine.leases.awaitsPrimary {
+        // `checkUnqueued` has already given the same remedy, together with the cause.
+        let isExplained = state.hasUnqueuedWrites(for: queue.region)
+        if problems.contains(.needsResync), !state.machine.leases.awaitsPrimary, !isExplained {
             let message = "Writes for this region are missing, so replay alone cannot bring it up to date."
             let action = advice("region clear-resync", "--region \(queue.region)", state)
             warn(queue, message, "First copy the data to it. \(action)")

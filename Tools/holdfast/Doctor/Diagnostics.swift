@@ -152,6 +152,7 @@ struct Diagnostics {
             let size = try reader.size()
             let found = place.isRemote ? "The node can read it" : "Both meta pages are valid, and the file is complete"
             note(.ok, "data file", "\(found) (\(bytesText(size))).")
+            checkUnqueued(try reader.superblock().unqueued, try? reader.state())
             let state = try reader.state()
             let superblock = state.superblock
             note(

@@ -38,14 +38,14 @@ struct Info: ParsableCommand {
         guard format != .prometheus else { return try printMetrics() }
         let reader = try argument.openReader()
         let snapshot = try PlugSnapshot.open(argument.store)
-        let state = try reader.state()
+        let state = try Self.state(of: reader)
         let size = try snapshot.map { UInt64($0.fileBytes) } ?? reader.size()
         let (superblock, machine) = (state.superblock, state.machine)
         let user = try StoreLocation(argument.given).owner()
         let mode = superblock.mode == .local ? "local" : "replicated"
         let primary = machine.actingPrimary
         let format = format.flatMap { Format(rawValue: $0.rawValue) } ?? (Output.isTerminal ? .table : .json)
-        let more = (snapshot?.fields ?? []) + machine.configuration.fields
+        let more = (snapshot?.fields ?? []) + Self.fields(superblock.unqueued) + machine.configuration.fields
         try format.print(
             [
                 Field("store", argument.store), Field("uuid", superblock.store.description),
@@ -62,6 +62,26 @@ struct Info: ParsableCommand {
                 Field("openedBy", user, as: "opened by", user.map(Advice.owner) ?? "no process"),
             ] + more
         )
+    }
+
+    /// Reads the state; a replica has none before it is configured, but it can have unqueued writes to report.
+    private static func state(of reader: StoreReader) throws -> StoreState {
+        do {
+            return try reader.state()
+        } catch {
+            for record in (try? reader.superblock().unqueued) ?? [] { HoldfastTool.warn("\(record).") }
+            throw error
+        }
+    }
+
+    private static func fields(_ unqueued: [UnqueuedWrites]) -> [Field] {
+        let objects = unqueued.map { record in
+            JSON.object([
+                ("region", record.region.json), ("writes", record.count.json), ("firstIndex", record.firstIndex.json),
+                ("lastIndex", record.lastIndex.json), ("reason", "\(record.reason)".json),
+            ])
+        }
+        return [Field(json: "unqueued", objects)] + unqueued.map { Field(text: "unqueued", $0.description) }
     }
 
     private func printMetrics() throws {

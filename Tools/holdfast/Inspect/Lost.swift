@@ -15,7 +15,8 @@ struct Lost: ParsableCommand {
 
             'queues' counts dropped, expired, deleted and discarded entries as dropped, and damaged and missing \
             entries as lost. Parked entries became dead letters, and may have been queued again since. The store keeps \
-            the bytes of damaged blocks, and --values prints them.
+            the bytes of damaged blocks, and --values prints them. Committed writes that a RaftPlug could not queue \
+            have no positions, so they are reported on standard error.
 
             Examples:
               holdfast lost ./store --region eu-west-1
@@ -47,10 +48,12 @@ struct Lost: ParsableCommand {
             }
             return printer.count < limit ?? .max
         }
+        let unqueued = try reader.superblock().unqueued.filter { region == nil || $0.region == region }
         // A removed region can still have records of lost entries, so check that the region exists only if none were
         // listed. `withSnapshot(at:)` throws for an unknown region.
-        if let region, printer.count == 0 { try reader.withSnapshot(at: region) { _, _ in } }
-        try printer.end(empty: printer.count == 0 ? emptyText(reader) : "")
+        if let region, printer.count == 0, unqueued.isEmpty { try reader.withSnapshot(at: region) { _, _ in } }
+        try printer.end(empty: printer.count == 0 ? emptyText(reader, explained: unqueued.map(\.region)) : "")
+        for record in unqueued { HoldfastTool.warn("\(record).") }
         if let damaged {
             throw Failure.damaged(
                 argument.store,
@@ -63,12 +66,14 @@ struct Lost: ParsableCommand {
     /// The message for an empty list, which warns if a region needs a resync although no loss is recorded.
     ///
     /// That happens in a restored store, which has no record of the writes that were accepted after its backup.
-    private func emptyText(_ reader: StoreReader) -> String {
+    ///
+    /// `explained`: The regions with unqueued writes, which are a known cause of their marks.
+    private func emptyText(_ reader: StoreReader, explained: [RegionID]) -> String {
         let rows = try? reader.withSnapshot { (view) throws(HoldfastError) in try view.regionRows() }
-        let marked = (rows ?? []).filter { name, row in row.needsResync && (region == nil || name == region) }.map {
-            "'\($0.0)'"
-        }
-        guard !marked.isEmpty else { return "Nothing was lost." }
+        let marked = (rows ?? []).filter { name, row in
+            row.needsResync && (region == nil || name == region) && !explained.contains(name)
+        }.map { "'\($0.0)'" }
+        guard !marked.isEmpty else { return explained.isEmpty ? "Nothing was lost." : "No queued entry was lost." }
         return """
             No lost entries are recorded, but a resync is needed for \(marked.joined(separator: ", ")). If this store \
             was restored, the writes that were accepted after its backup are missing, and cannot be listed.

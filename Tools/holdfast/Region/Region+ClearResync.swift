@@ -11,6 +11,9 @@ extension Region {
                 The first region whose flag you clear then becomes the primary, so begin with the one that has the \
                 newest data.
 
+                The command also removes the record of committed writes that a RaftPlug could not queue for the \
+                region, even if the deployment has no region with that name.
+
                 Example:
                   holdfast region clear-resync ./store --region eu-west-1
                 """

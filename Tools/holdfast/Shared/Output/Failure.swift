@@ -121,6 +121,11 @@ extension HoldfastTool {
     /// Whether notices on standard error may be plain text; false if JSON was requested and it is not a terminal.
     static var takesText: Bool { !wantsJSON || File.standardError.isTerminal }
 
+    /// Prints a warning on standard error, as text or as JSON.
+    static func warn(_ text: String) {
+        errorOutput(takesText ? "holdfast: \(printable(text))" : JSON.object([("warning", text.json)]).line)
+    }
+
     /// Prints the error, and ends the process with its exit code or signal.
     static func end(with error: any Error) -> Never {
         switch error {

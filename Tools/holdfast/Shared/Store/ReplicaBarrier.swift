@@ -33,10 +33,7 @@ extension StorePath {
     @discardableResult
     func waitForReplica(milliseconds: Int64 = 5000) -> Staleness? {
         guard let staleness = StoreLocation(given).updateFiles(within: milliseconds) else { return nil }
-        let text = "The result may lack writes that were acknowledged: \(staleness.reason)"
-        errorOutput(
-            HoldfastTool.takesText ? "holdfast: \(printable(text))" : JSON.object([("warning", text.json)]).line
-        )
+        HoldfastTool.warn("The result may lack writes that were acknowledged: \(staleness.reason)")
         return staleness
     }
 

@@ -26,6 +26,8 @@ struct StoreState: Sendable {
         throw .unknownRegion(region).at(path)
     }
 
+    func hasUnqueuedWrites(for region: RegionID) -> Bool { superblock.unqueued.contains { $0.region == region } }
+
     var regions: [(status: RegionStatus, queue: QueueStatistics)] {
         machine.regions.compactMap { status in
             queues.first { $0.region == status.region }.map { (status, $0) }
