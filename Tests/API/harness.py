@@ -54,11 +54,14 @@ def free_port() -> int:
 
 
 def until(condition: Callable[[], object], pause: float = 0.01) -> None:
-    """Polls for something that another process brings about."""
-    deadline = time.monotonic() + 60
+    """Polls for something that another process brings about, with at least `pause` seconds between two attempts."""
+    began = time.monotonic()
+    deadline = began + 60
     while not condition():
         assert time.monotonic() < deadline, "The condition did not become true."
-        time.sleep(pause)
+        # A request costs an unoptimised replica tens of milliseconds, so a fixed pause would keep a processor busy.
+        time.sleep(max(pause, min(3 * (time.monotonic() - began), 0.2)))
+        began = time.monotonic()
 
 
 def writes(numbers: Iterable[int], key: str | None = None, value: str = "v") -> str:
@@ -316,11 +319,11 @@ class ProgramTest(unittest.TestCase):
         return node
 
     def replica(
-        self, *options: object, name: str = "r1", maintenance: int = 100, wrapper: Iterable[object] = ()
+        self, *options: object, name: str = "r1", maintenance: int = 300, wrapper: Iterable[object] = ()
     ) -> Node:
         options = ("--name", name, "--etcd", self.etcd, "--maintenance", maintenance, *options)
         node = self.local(*options, name=name, wrapper=wrapper)
-        until(lambda: name in node.ask("GET", "/metrics").text or node.ask("GET", "/metrics").status == 401)
+        until(lambda: name in (response := node.ask("GET", "/metrics")).text or response.status == 401)
         return node
 
     @property
