@@ -12,18 +12,17 @@ import Testing
 ) struct PythonReaderTests {
     private func compare(_ store: ToolStore) throws {
         let script = Tool.source("Tests/CommandTests/Scripts/read_store.py").path
-        let read = try Tool.run([Tool.python, script, store.path], program: "/usr/bin/env")
+        let read = try Tool.run([Tool.python, script, "--digest", store.path], program: "/usr/bin/env")
         try #require(read.status == 0, "\(read.errorOutput)")
         let dump = try store.run("dump", "--entries-only")
         #expect(dump.status == 0)
-        #expect(read.lines.count == dump.lines.count)
+        let (found, expected) = (read.lines, dump.lines)
+        #expect(found.count == expected.count + 1)
         // Compare one pair of lines, so that a failure does not print two complete stores.
-        let different = zip(read.lines, dump.lines).first { $0 != $1 }
+        let different = zip(found, expected).first { $0 != $1 }
         #expect(different?.0 == different?.1)
-        let digest = try Tool.run([Tool.python, script, "--digest", store.path], program: "/usr/bin/env")
-        #expect(digest.status == 0, "\(digest.errorOutput)")
         let printed = try #require(try object(try store.run("digest", "--format", "json").output)?["digest"] as? String)
-        #expect(digest.lines == [printed])
+        #expect(found.last == printed)
     }
 
     @Test(

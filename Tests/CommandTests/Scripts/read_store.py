@@ -3,7 +3,7 @@
 
     python3 read_store.py STORE                 prints the entries
     python3 read_store.py --check-only STORE    verifies the store and prints nothing
-    python3 read_store.py --digest STORE        verifies the store and prints the same digest as `holdfast digest`
+    python3 read_store.py --digest STORE        prints the entries, and then the same digest as `holdfast digest`
 
 An independent reader of version 1, written only from the article "On-disk format" (Format.md). It prints the same
 bytes as `holdfast dump STORE --entries-only`, and verifies everything that the article tells a reader to verify. At
@@ -74,7 +74,8 @@ class Fields:
         self.data, self.offset, self.what = data, 0, what
 
     def require(self, condition, message):
-        require(condition, f"{self.what}: {message}")
+        if not condition:
+            raise Damage(f"{self.what}: {message}")
 
     def bytes(self, count):
         self.require(count <= len(self.data) - self.offset, "it ends too early")
@@ -460,15 +461,15 @@ def json_line(region, position, entry):
 def main():
     parser = argparse.ArgumentParser(description="Prints every queued entry of a Holdfast store as JSON lines.")
     parser.add_argument("store", metavar="STORE", help="the store's directory")
-    parser.add_argument("--check-only", action="store_true", help="verify the store and print nothing")
-    parser.add_argument("--digest", action="store_true", help="verify the store and print its digest alone")
+    parser.add_argument("--check-only", action="store_true", help="verify the store and print no entries")
+    parser.add_argument("--digest", action="store_true", help="print the store's digest as the last line")
     options = parser.parse_args()
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # `read_store.py STORE | head` ends quietly
     try:
         with lmdb.open(options.store, readonly=True, lock=False, max_dbs=2048, map_size=1 << 42) as environment, \
                 environment.begin() as transaction:
             for entry in read_store(Store(environment, transaction, options.store)):
-                if not options.check_only and not options.digest:
+                if not options.check_only:
                     sys.stdout.buffer.write(json_line(*entry).encode())
             if options.digest:
                 print(store_digest(Store(environment, transaction, options.store)))
