@@ -11,10 +11,10 @@ struct ProxyRestartTests {
     private static let backlogEntries = 1600
     private static let clients = 20
 
-    /// etcd's proxy is in every sample, because it is the only one that interprets watches.
+    /// Only etcd's proxy interprets watches, so the others are left to a thorough run.
     @Test(
         "replicas that return to a large backlog have every acknowledged write",
-        arguments: [EtcdProxy.Kind.etcd] + Rounds.sample([EtcdProxy.Kind.nginx, .haproxy], step: 2)
+        arguments: Array([EtcdProxy.Kind.etcd, .nginx, .haproxy].prefix(Rounds.count(1, thorough: 3)))
     )
     func restarts(kind: EtcdProxy.Kind) async throws {
         let cluster = try await NodeCluster(members: 1, proxy: kind, ["--shutdown-delay", "0"])
