@@ -61,6 +61,18 @@ package final class ControlSession: Sendable {
                 FailoverOutcome.promotion(try await changeLead(request, target, report)).members
             )
         case "configure": return ControlMessage("ok", ["events": try await configure(request, target)])
+        case "create":
+            let change = try request.read { (members) throws(JSONError) in
+                try DeploymentChange(members.json, changing: nil)
+            }
+            return ControlMessage("ok", ["created": try await change.create(on: target)])
+        case "member": return ControlMessage("ok", try await target.memberStatus())
+        case "forget":
+            try await target.forget(member: try request.read(Self.member))
+            return ControlMessage("ok")
+        case "raise-version":
+            try await target.raiseVersion()
+            return ControlMessage("ok")
         case "retry-dead": return try await retry(request, target)
         case "remove":
             let step = try request.read { (members) throws(JSONError) in try RemovalStep(members, by: caller) }
@@ -90,6 +102,12 @@ package final class ControlSession: Sendable {
             let context = request.kind == "readmit" ? FailoverCommand.Context() : try Self.context(request)
             return ControlMessage("ok", try await target.perform(command, if: context, adding: puts).members)
         }
+    }
+
+    private static func member(_ members: JSONFields) throws(JSONError) -> String {
+        let name: String = try members.required("member")
+        guard (1...255).contains(name.utf8.count) else { throw JSONError("\"member\" does not have 1 to 255 bytes") }
+        return name
     }
 
     private static func identity(_ members: JSONFields) throws(JSONError) -> WriteIdentity? {

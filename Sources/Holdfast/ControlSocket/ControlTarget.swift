@@ -1,6 +1,7 @@
 package import RegionFailover
 package import ReplayFormat
 package import ReplayStore
+package import TextFormats
 
 /// The interface through which ``ControlSession`` and ``LeadChange`` use a local or replicated controller.
 package protocol ControlTarget: StoreQueues {
@@ -49,6 +50,15 @@ package protocol ControlTarget: StoreQueues {
 
     /// Waits until every acknowledged change is visible to other processes that read the store's files.
     func updateFiles() async throws(HoldfastError)
+
+    /// The response to `member`, which a replica also gives after it has stopped.
+    func memberStatus() async throws(HoldfastError) -> JSONFields
+
+    /// Deletes the report of a replica that will not come back.
+    func forget(member: String) async throws(HoldfastError)
+
+    /// Completes an upgrade, so that ``commandVersion`` is the newest one.
+    func raiseVersion() async throws(HoldfastError)
 }
 
 extension ControlTarget {
@@ -131,4 +141,16 @@ extension LocalQueues: ControlTarget {
 
     /// Does nothing, because each change is in the journal or in the data file before its call returns.
     package func updateFiles() async throws(HoldfastError) {}
+
+    package func memberStatus() -> JSONFields { ["leading": true, "members": [String]()] }
+
+    package func forget(member: String) throws(HoldfastError) {
+        throw HoldfastError(
+            code: .notFound,
+            message: "A local store has no members. Nothing was changed. Send 'forget' to a replica of the cluster."
+        )
+    }
+
+    /// Does nothing, because a local store always uses the newest version.
+    package func raiseVersion() {}
 }

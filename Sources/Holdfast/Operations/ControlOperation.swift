@@ -14,7 +14,7 @@ package enum Role: String, CaseIterable, Comparable, Sendable {
 
 /// A kind of request that a ``ControlSession`` executes: for the tool, on the control socket, or over HTTP.
 package struct ControlOperation: Sendable {
-    /// The minimum role for the operation over HTTP; nil if it needs a persistent connection.
+    /// The minimum role for the operation over HTTP; nil if HTTP does not offer it as a message.
     ///
     /// On the control socket, the permissions of the socket file control access instead.
     package let role: Role?
@@ -31,7 +31,7 @@ package struct ControlOperation: Sendable {
     }
 
     /// Every kind of request, by its name in the protocol.
-    package static let all = [clients, primaries, settings, replays].reduce(into: [String: Self]()) {
+    package static let all = [clients, primaries, settings, replays, replicas].reduce(into: [String: Self]()) {
         $0.merge($1) { _, _ in preconditionFailure("two operations have the same name") }
     }
 
@@ -126,6 +126,14 @@ package struct ControlOperation: Sendable {
         },
         "remove": Self(.operate, RemovalStep.names + ["epoch"]),
         "accept-clock": Self(.operate, []),
+    ]
+
+    /// The requests with which an application runs its own replicas; a node has routes and subcommands instead.
+    private static let replicas: [String: Self] = [
+        "create": Self(nil, DeploymentChange.creationMembers),
+        "member": Self(nil, []),
+        "forget": Self(nil, ["member"]),
+        "raise-version": Self(nil, []),
     ]
 
     private static let replays: [String: Self] = [

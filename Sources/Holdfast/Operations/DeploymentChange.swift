@@ -5,10 +5,12 @@ package import TextFormats
 
 /// A partial update of a deployment's configuration; fields that the request omits keep their values.
 package struct DeploymentChange: Sendable {
-    package static let members = [
+    /// The fields that can describe a new deployment.
+    package static let creationMembers = [
         "local", "regions", "tiers", "suspectAfterMs", "historyCapacity", "detectorPauseAfterMs", "automaticFailover",
-        "leaseMs", "entriesMax", "bytesMax", "force", "add", "remove",
+        "leaseMs", "entriesMax", "bytesMax",
     ]
+    package static let members = creationMembers + ["force", "add", "remove"]
 
     /// The configuration after the change.
     package private(set) var configuration: FailoverConfiguration
@@ -76,6 +78,30 @@ package struct DeploymentChange: Sendable {
         var limits = present
         (limits.entriesMax, limits.bytesMax) = (entriesMax ?? present.entriesMax, bytesMax ?? present.bytesMax)
         return limits
+    }
+
+    /// Creates the deployment with its limits in one step, unless one exists; returns whether this call has created it.
+    package func create(on target: any ControlTarget) async throws(HoldfastError) -> Bool {
+        do throws(FailoverError) { try configuration.validate() } catch { throw HoldfastError(error) }
+        guard target.machine == nil else { return false }
+        do throws(HoldfastError) {
+            // An empty replica of an existing deployment has its state after this read, or fails it.
+            _ = try await target.newest()
+            return false
+        } catch {
+            guard error.code == .notConfigured else { throw error }
+        }
+        // Only a log without a deployment ignores the epoch, and no deployment has the epoch 0. So the command changes
+        // nothing if another replica or an operator was faster.
+        let limits = limits(changing: .unlimited)
+        let command = FailoverCommand.configure(configuration, limits: limits, force: false, ifEpoch: 0)
+        do throws(HoldfastError) {
+            _ = try await target.perform(command, adding: [])
+            return true
+        } catch {
+            guard error.code == .staleEpoch else { throw error }
+            return false
+        }
     }
 
     /// Stores the new configuration, and then updates each queue whose limits the request changes.

@@ -3,6 +3,7 @@ private import Logging
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
+internal import TextFormats
 
 extension ReplicatedQueues: ControlTarget {
     var isReplica: Bool { true }
@@ -141,4 +142,20 @@ extension ReplicatedQueues: ControlTarget {
         try await replica.wait(for: .linearizable)
         _ = try await replica.stateMachine.sync()
     }
+
+    func memberStatus() async throws(HoldfastError) -> JSONFields {
+        let stateMachine = replica.stateMachine
+        let failure = stateMachine.failure
+        // The store of a member that has stopped may be unreadable.
+        let state = failure == nil ? try await stateMachine.digest() : nil
+        let members = try await replica.engine.members().map(\.member)
+        return [
+            "name": replica.options.name, "applied": (state?.position ?? stateMachine.applied).index,
+            "digest": state?.digest, "leading": replica.isLeading, "failure": failure?.description, "members": members,
+        ]
+    }
+
+    func forget(member: String) async throws(HoldfastError) { try await replica.engine.forget(member: member) }
+
+    func raiseVersion() async throws(HoldfastError) { try await controller.raiseVersion() }
 }

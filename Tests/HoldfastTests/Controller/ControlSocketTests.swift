@@ -132,7 +132,7 @@ import TextFormats
         let path = deployment.path
         try await beside {
             let cases = [
-                (#"raise-version {}"#, "unknownCommand", "'raise-version'"),
+                (#"lower-version {}"#, "unknownCommand", "'lower-version'"),
                 (#"pause {"region":"eu","epcoh":1}"#, "unknownCommand", "epcoh"),
                 (#"hello {"version":2}"#, "unknownCommand", "version 2"),
                 (#"hello {"version":1,"store":"other"}"#, "notFound", "another one"),

@@ -87,8 +87,7 @@ struct Settings: Sendable {
     /// `written` is the same table before its variables were expanded.
     static func deployment(_ json: JSON, written: JSON) throws(Mistake) -> Declaration {
         let path = ["deployment"]
-        let keys = DeploymentChange.members.filter { !["force", "add", "remove"].contains($0) }
-        let fields = try table(json, at: path, keys: keys)
+        let fields = try table(json, at: path, keys: DeploymentChange.creationMembers)
         var key: String?
         /// The library's messages quote values, so they cannot be used for a field that has a variable.
         func mistake(in field: String?, _ cause: String) -> Mistake {

@@ -70,19 +70,7 @@ package struct ReplicaBackend: Backend {
     }
 
     package func declare(_ deployment: DeploymentChange) async throws -> Bool {
-        // An empty replica of an existing deployment has its state after the read barrier, or fails it.
-        guard try requireTarget().machine == nil, try await view(.linearizable).machine == nil else { return false }
-        // Only a log without a deployment ignores the epoch, and no deployment has the epoch 0. So the command changes
-        // nothing if another replica or an operator was faster.
-        let limits = deployment.limits(changing: .unlimited)
-        let command = FailoverCommand.configure(deployment.configuration, limits: limits, force: false, ifEpoch: 0)
-        do throws(HoldfastError) {
-            _ = try await requireTarget().perform(command, adding: [])
-            return true
-        } catch {
-            guard error.code == .staleEpoch else { throw error }
-            return false
-        }
+        try await deployment.create(on: try requireTarget())
     }
 
     /// Always returns false, because a replica creates its store at start-up, before any `/configure` request.
