@@ -1,4 +1,5 @@
 import ArgumentParser
+import Holdfast
 import Platform
 import ToolOptions
 

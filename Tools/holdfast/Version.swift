@@ -1,4 +1,5 @@
 import ArgumentParser
+import Holdfast
 import LMDB
 import ReplayFormat
 import ToolOptions

@@ -1,39 +1,17 @@
 #if Server
-import HTTPTransport
 import Holdfast
 import ServerAPI
 import TextFormats
 
 /// The receivers and the first deployment, from the command line and the configuration file.
 struct Settings: Sendable {
-    /// A setting that cannot be used.
-    struct Mistake: Error, Equatable {
-        /// The components of the key, by which its line is found.
-        var path: [String]
-        /// The cause, which quotes no URL and no header, because they can be secret.
-        var text: String
-
-        init(_ path: [String], _ text: String) { (self.path, self.text) = (path, text) }
-    }
+    typealias Mistake = SettingMistake
 
     var receivers: [RegionID: Receiver] = [:]
     /// The deployment to create if there is none.
     var deployment: Declaration?
     /// The environment variables that the file uses.
     private(set) var variables: Set<String> = []
-
-    private typealias FileKey = (
-        name: String, path: WritableKeyPath<Receiver, String?>, setting: WritableKeyPath<Receiver, FileSetting>
-    )
-
-    /// The keys that name files.
-    private static var files: [FileKey] {
-        [
-            ("authority", \.tls.authorityPath, \.tls.settings.authority),
-            ("certificate", \.tls.certificatePath, \.tls.settings.certificate),
-            ("headers-file", \.headersPath, \.headersSetting), ("key", \.tls.privateKeyPath, \.tls.settings.key),
-        ]
-    }
 
     /// Adds the settings of a file, whose paths are relative to `directory`.
     func adding(_ document: JSON, in directory: String) throws(Mistake) -> Self {
@@ -49,8 +27,8 @@ struct Settings: Sendable {
                 throw Mistake(path, "region '\(name)' is also given with --region; define it in only one place")
             }
             try Self.checkQuotes(ofRegion: name, table)
-            let expanded = try all.expand(table, at: path)
-            all.receivers[region] = try Self.receiver(expanded, written: table, at: path, in: directory)
+            let fields = try Self.table(try all.expand(table, at: path), at: path, keys: Receiver.settingKeys)
+            all.receivers[region] = try Receiver.parse(fields, written: table, at: path, in: directory)
         }
         if let table = tables["deployment"] {
             guard deployment == nil else { throw Mistake(["deployment"], "--deployment is given too; use only one") }
@@ -117,45 +95,6 @@ struct Settings: Sendable {
         } catch {
             throw mistake(in: key, "\(error)")
         }
-    }
-
-    /// Parses one `[regions.NAME]`; `written` is the same table before its variables were expanded.
-    private static func receiver(_ json: JSON, written: JSON, at path: [String], in directory: String) throws(Mistake)
-        -> Receiver
-    {
-        let fields = try table(json, at: path, keys: ["url", "headers"] + files.map(\.name))
-        func string(_ key: String) throws(Mistake) -> String? {
-            guard let value = fields[key] else { return nil }
-            guard let text = value.stringValue else { throw Mistake(path + [key], "'\(key)' must be text in quotes") }
-            return text
-        }
-        func unexpanded(_ key: String) -> String? {
-            written.members?[key].flatMap { $0 == fields[key] ? nil : $0.stringValue }
-        }
-        guard let url = try string("url") else { throw Mistake(path, "[\(path.joined(separator: "."))] has no 'url'") }
-        var receiver: Receiver
-        do throws(HTTPAddress.Fault) { receiver = Receiver(try HTTPAddress(url)) } catch {
-            throw Mistake(path + ["url"], "'url' cannot be used: \(error)")
-        }
-        receiver.address.written = unexpanded("url")
-        for file in files {
-            receiver[keyPath: file.path] = try string(file.name).map { $0.hasPrefix("/") ? $0 : "\(directory)/\($0)" }
-            receiver[keyPath: file.setting] = FileSetting("the setting '\(file.name)'", written: unexpanded(file.name))
-        }
-        guard case .object(let headers) = fields["headers"] ?? .object([]) else {
-            throw Mistake(path + ["headers"], "'headers' must be a table; for a file of headers, use 'headers-file'")
-        }
-        for (name, value) in headers {
-            guard let text = value.stringValue, HTTPHeader.isValid(name, text) else {
-                throw Mistake(path + ["headers", name], "a header must have a valid name, and one line of text")
-            }
-            receiver.headers[name] = text
-        }
-        do throws(TextFile.Fault) { try receiver.checkFiles() } catch {
-            let named = files.filter { error.description.contains(receiver[keyPath: $0.setting].name) }
-            throw Mistake(path + named.map(\.name).prefix(1), error.description)
-        }
-        return receiver
     }
 
     /// The entries of a table, which may have only the given `keys`.

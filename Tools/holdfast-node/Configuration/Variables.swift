@@ -1,5 +1,6 @@
 #if Server
 import Platform
+import ServerAPI
 import TextFormats
 
 /// Expands the environment variables in a table of the configuration file, and remembers which ones it has used.

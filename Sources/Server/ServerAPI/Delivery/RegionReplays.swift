@@ -42,8 +42,8 @@ package struct RegionReplays: Sendable {
                 if !missing.isEmpty, missing != reported {
                     target.logger.warning(
                         """
-                        Writes for these regions are not delivered, because neither --region nor --config gives a \
-                        URL for them
+                        Writes for these regions are not delivered, because they have no URL. Give one with --region \
+                        or --config, or in the C library's option "sinks"
                         """,
                         metadata: ["holdfast.regions": "\(missing.joined(separator: ", "))"]
                     )
