@@ -4,7 +4,7 @@ internal import ReplayFormat
 package import ReplayStore
 internal import TextFormats
 
-/// Executes the requests of one client, one at a time.
+/// Executes the requests of one client.
 ///
 /// A service has one session for each connection to its socket. The command-line tool also uses a session when it opens
 /// a store itself, so a subcommand behaves the same in both cases.
@@ -277,9 +277,10 @@ package final class ControlSession: Sendable {
             )
         }
         guard target.regions.contains(region) else { throw .unknownRegion(region) }
-        if loans.withLock({ $0[region]?.interrupts != interrupts }) {
-            let loan = try target.board.lend(region, interrupts: interrupts, target.signal)
-            loans.withLock { $0[region] = loan }
+        // The threads of an application that uses the C library share one session.
+        try loans.withLock { (loans) throws(HoldfastError) in
+            guard loans[region]?.interrupts != interrupts else { return }
+            loans[region] = try target.board.lend(region, interrupts: interrupts, target.signal)
         }
         let end = target.source.elapsedMilliseconds + wait
         while true {

@@ -1,0 +1,51 @@
+// Unsafe: a thread-specific pointer marks the threads that are in a callback. It is never dereferenced.
+
+private import Dispatch
+private import Glibc
+internal import Holdfast
+private import Platform
+
+/// The gate through which a member calls its host.
+///
+/// Some of a replica's tasks end shortly after it has been closed, when the host may have released its contexts.
+final class Callbacks: Sendable {
+    private let isOpen = Lock(true)
+    private let running = DispatchGroup()
+
+    private static let marker: pthread_key_t = {
+        var key = pthread_key_t()
+        let status = unsafe pthread_key_create(&key, nil)
+        precondition(status == 0, "pthread_key_create gave \(status)")
+        return key
+    }()
+
+    /// Whether this thread is in a callback of any member.
+    static var isInside: Bool { unsafe pthread_getspecific(marker) != nil }
+
+    /// Throws in a callback, which occupies one of the few threads that a blocking call would wait for.
+    static func checkMayBlock() throws(HoldfastError) {
+        if isInside { throw .invalidArgument("this function blocks, so a callback must leave it to another thread") }
+    }
+
+    /// Runs a callback; returns nil instead after ``close()``.
+    func run<Value>(_ callback: () -> Value) -> Value? {
+        let isAdmitted = isOpen.withLock { isOpen in
+            if isOpen { running.enter() }
+            return isOpen
+        }
+        guard isAdmitted else { return nil }
+        let outer = unsafe pthread_getspecific(Self.marker)
+        unsafe pthread_setspecific(Self.marker, UnsafeRawPointer(bitPattern: 1))
+        defer {
+            unsafe pthread_setspecific(Self.marker, outer)
+            running.leave()
+        }
+        return callback()
+    }
+
+    /// Admits no more callbacks, and blocks until the running ones have returned.
+    func close() {
+        isOpen.withLock { $0 = false }
+        running.wait()
+    }
+}

@@ -1,0 +1,57 @@
+// Unsafe: a `holdfast_plug *` is the address of a `Handle`, which is never released.
+
+private import Dispatch
+internal import Holdfast
+private import Platform
+
+/// The host's reference to a member.
+///
+/// It outlives the member, because a host that closes the plug to interrupt a waiting thread cannot know whether that
+/// thread is inside its call, or just about to make the next one.
+final class Handle: Sendable {
+    /// Keeps the handles alive, in a way that leak checkers accept.
+    private static let all = Lock<[Handle]>([])
+
+    private let member: Lock<Member?>
+    /// The calls in progress, including the one that closes the member.
+    private let calls = DispatchGroup()
+
+    private init(_ member: Member) { self.member = Lock(member) }
+
+    static func register(_ member: Member) -> OpaquePointer {
+        let handle = Handle(member)
+        all.withLock { $0.append(handle) }
+        return unsafe OpaquePointer(Unmanaged.passUnretained(handle).toOpaque())
+    }
+
+    static func of(_ plug: OpaquePointer?) throws(HoldfastError) -> Handle {
+        guard let plug = unsafe plug else { throw .invalidArgument("'plug' is NULL") }
+        return unsafe Unmanaged<Handle>.fromOpaque(UnsafeRawPointer(plug)).takeUnretainedValue()
+    }
+
+    func withMember(_ body: (Member) throws(HoldfastError) -> Void) throws(HoldfastError) {
+        guard let member = enter(isLast: false) else { throw .memberClosed }
+        defer { calls.leave() }
+        try body(member)
+    }
+
+    func close() {
+        guard !Callbacks.isInside else { fatalError("holdfast_close was called in a callback, for which it must wait") }
+        if let member = enter(isLast: true) {
+            member.close()
+            calls.leave()
+        }
+        calls.wait()
+    }
+
+    private func enter(isLast: Bool) -> Member? {
+        member.withLock { member in
+            if member != nil { calls.enter() }
+            return isLast ? member.take() : member
+        }
+    }
+}
+
+extension HoldfastError {
+    static let memberClosed = Self(code: .closed, message: "The plug was closed by holdfast_close.")
+}

@@ -1,0 +1,146 @@
+internal import Holdfast
+internal import Logging
+private import Platform
+internal import RaftApply
+internal import ServerAPI
+private import TextFormats
+
+/// A plug with what a Swift application would run beside it: the deliveries, the control socket and the heartbeats.
+final class Member: Sendable {
+    let plug: RaftPlug
+    private let options: MemberOptions
+    private let callbacks: Callbacks
+    /// All threads of the host share one session, and so its claims of queues.
+    private let session: ControlSession
+    private let requests = BlockingTasks()
+    private let services: Task<Void, Never>
+    private let invalidNames = LogThrottle()
+
+    /// Stands for names that no region can have, so that the plug records their writes as for any unknown region.
+    ///
+    /// It becomes part of the replicated state, and so must never change.
+    private static let invalidRegion: RegionID = "_invalid-region-name_"
+
+    static func open(_ options: MemberOptions, loggingTo output: HostLog.Output?) throws(HoldfastError) -> Member {
+        let callbacks = Callbacks()
+        let handler = HostLog(output: output, callbacks: callbacks, logLevel: options.logLevel)
+        let logger = Logger(label: "holdfast") { _ in handler }
+        do throws(HoldfastError) {
+            let stateMachine = try BlockingTasks().run { () async throws(HoldfastError) in
+                try await FailoverStateMachine.open(
+                    at: options.path,
+                    cluster: options.cluster,
+                    options: StoreOptions(logger: logger)
+                )
+            }
+            return Member(stateMachine, options, logger, callbacks)
+        } catch {
+            callbacks.close()
+            throw error
+        }
+    }
+
+    private init(_ state: FailoverStateMachine, _ options: MemberOptions, _ logger: Logger, _ callbacks: Callbacks) {
+        self.options = options
+        self.callbacks = callbacks
+        var replicaOptions = ReplicaOptions(name: options.name)
+        replicaOptions.logger = logger
+        let deliveries = Deliveries(Receivers(options.sinks), logger)
+        plug = RaftPlug(state, options: replicaOptions) { replica in
+            let target = ReplicatedController(replica).target
+            try await RegionReplays(target, member: options.name, deliveries, Shutdown(), readmits: true).run()
+        }
+        let controller = ReplicatedController(plug)
+        session = ControlSession(by: "the application") { controller.target }
+        services = Task {
+            await withDiscardingTaskGroup { group in
+                group.addTask { await controller.listen() }
+                if let region = options.heartbeat { await Self.sendHeartbeats(of: region, to: controller) }
+            }
+        }
+    }
+
+    /// Interrupts the host's requests, and blocks until the member has stopped and no callback runs.
+    func close() {
+        requests.cancel()
+        services.cancel()
+        try? BlockingTasks().run { [self] in
+            // The socket must be gone before another process can lock the directory.
+            await services.value
+            await plug.close()
+        }
+        callbacks.close()
+    }
+
+    func connect(
+        isLeading: (@Sendable () -> Bool)?,
+        propose: @escaping @Sendable (_ entry: [UInt8], _ ticket: UInt64) -> Void
+    ) {
+        var leads: (@Sendable () -> Bool)?
+        if let isLeading { leads = { [callbacks] in callbacks.run(isLeading) ?? false } }
+        plug.connect(isLeading: leads) { [callbacks] entry in
+            try await Tickets.wait { ticket in callbacks.run { propose(entry, ticket) } }
+        }
+    }
+
+    func apply(appending writes: [NewWrite], to regions: RegionList, at index: UInt64, time: Timestamp)
+        throws(HoldfastError)
+    {
+        guard let error = regions.invalidName else {
+            return try plug.apply(appending: writes, to: regions.valid, at: index, time: time)
+        }
+        if invalidNames.admit() != nil {
+            plug.replica.options.logger.error(
+                "A committed write names an invalid region",
+                metadata: ["holdfast.index": "\(index)", "holdfast.error": "\(error.message)"]
+            )
+        }
+        try plug.apply(appending: writes, to: regions.valid + [Self.invalidRegion], at: index, time: time)
+    }
+
+    /// Executes a request of the control protocol; the response can be a refusal that is no `HoldfastError`.
+    func answer(_ request: ControlMessage) throws(HoldfastError) -> ControlMessage {
+        if request.kind == "batch" { try checkBatch(request) }
+        do throws(HoldfastError) {
+            return try requests.run { [session] () async throws(HoldfastError) in
+                try await session.answer(request) { _ in }
+            }
+        } catch {
+            throw error.code == .cancelled ? .memberClosed : error
+        }
+    }
+
+    /// Refuses a claim that would keep a queue from being delivered, because the session ends only with the member.
+    private func checkBatch(_ request: ControlMessage) throws(HoldfastError) {
+        let (region, interrupts) = try request.read { (fields) throws(JSONError) in
+            (try fields.required("region", RegionID.self), try fields.optional("interrupt") == true)
+        }
+        guard !interrupts else { throw .invalidArgument("\"interrupt\" works only on the control socket") }
+        guard options.sinks[region] != nil else { return }
+        throw HoldfastError(
+            code: .replayerActive,
+            message:
+                "The leader delivers the queue of region '\(region)'. To read it yourself, remove it from \"sinks\".",
+            region: region
+        )
+    }
+
+    private static func sendHeartbeats(of region: RegionID, to controller: ReplicatedController) async {
+        let failures = LogThrottle()
+        while !Task.isCancelled {
+            let configuration = controller.replica.stateMachine.machine?.configuration
+            do throws(HoldfastError) {
+                if configuration != nil { try await controller.heartbeat(region) }
+            } catch {
+                if !Task.isCancelled, failures.admit() != nil {
+                    controller.replica.options.logger.warning(
+                        "A heartbeat was not recorded",
+                        metadata: ["holdfast.region": "\(region)", "holdfast.error": "\(error)"]
+                    )
+                }
+            }
+            let interval = (configuration?.suspectAfterMilliseconds ?? 1000) / 4
+            try? await Task.sleep(for: .milliseconds(min(max(interval, 10), 1000)))
+        }
+    }
+}

@@ -1,0 +1,70 @@
+internal import Holdfast
+internal import Logging
+private import Platform
+internal import ServerAPI
+internal import TextFormats
+
+/// The options of `holdfast_open`, which holdfast.h describes.
+struct MemberOptions: Sendable {
+    let path: String
+    let cluster: [UInt8]
+    let name: String
+    let heartbeat: RegionID?
+    let logLevel: Logger.Level
+    private(set) var sinks: [RegionID: Receiver] = [:]
+
+    private static let keys = ["path", "cluster", "name", "sinks", "heartbeat", "logLevel"]
+
+    init(parsing text: String) throws(HoldfastError) {
+        do throws(JSONError) {
+            self = try Self(try Self.object(try JSON(parsing: Array(text.utf8)), "the text", keys: Self.keys))
+        } catch {
+            throw HoldfastError(
+                code: .invalidConfiguration,
+                message: "The options are invalid: \(error). Nothing was opened. See holdfast.h."
+            )
+        }
+    }
+
+    private init(_ fields: JSONFields) throws(JSONError) {
+        // The host may change its working directory later.
+        let directory = FileSystem.realPath(".")
+        let given: String = try fields.required("path")
+        guard !given.isEmpty, !given.utf8.contains(0) else { throw JSONError("\"path\" is empty, or has a zero byte") }
+        path = given.hasPrefix("/") ? given : "\(directory)/\(given)"
+        cluster = Array(try fields.required("cluster", String.self).utf8)
+        guard (1...64).contains(cluster.count) else { throw JSONError("\"cluster\" does not have 1 to 64 bytes") }
+        name = try fields.required("name")
+        // The names of members have the syntax of those of regions.
+        guard RegionID(utf8: name.utf8) != nil else {
+            throw JSONError("\"name\" does not have 1 to 63 characters from A-Z a-z 0-9 . _ -")
+        }
+        heartbeat = try fields.optional("heartbeat")
+        logLevel = try fields.choice("logLevel", by: \Logger.Level.rawValue) ?? .info
+        for (name, sink) in try fields.optional("sinks", JSONFields.self)?.all ?? [] {
+            guard let region = RegionID(utf8: name.utf8) else {
+                throw JSONError("a key of \"sinks\" is not \(RegionID.form)")
+            }
+            sinks[region] = try Self.receiver(sink, of: name, in: directory)
+        }
+    }
+
+    private static func receiver(_ sink: JSON, of region: String, in directory: String) throws(JSONError) -> Receiver {
+        let table = sink.stringValue == nil ? sink : .object([("url", sink)])
+        let fields = try object(table, "the sink '\(region)'", keys: Receiver.settingKeys)
+        let settings = Dictionary(fields.all.filter { !$0.1.isNull }) { first, _ in first }
+        do throws(SettingMistake) {
+            return try Receiver.parse(settings, written: table, at: ["sinks", region], in: directory)
+        } catch {
+            throw JSONError("in the sink '\(region)', \(error.text)")
+        }
+    }
+
+    private static func object(_ json: JSON, _ what: String, keys: [String]) throws(JSONError) -> JSONFields {
+        guard let fields = JSONFields(json: json) else { throw JSONError("\(what) is not a JSON object") }
+        for (key, _) in fields.all where !keys.contains(key) {
+            throw JSONError("\(what) has the unknown key '\(key)'; the valid keys are \(keys.joined(separator: ", "))")
+        }
+        return fields
+    }
+}
