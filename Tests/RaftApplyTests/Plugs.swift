@@ -12,11 +12,15 @@ final class Plugs {
     let directory: TemporaryDirectory
     private(set) var members: [Int: RaftPlug] = [:]
 
-    init(count: Int = 3, _ change: (inout ReplicaOptions) -> Void = { _ in }) async throws {
+    init(
+        count: Int = 3,
+        configuration: FailoverConfiguration? = Replicas.configuration,
+        _ change: (inout ReplicaOptions) -> Void = { _ in }
+    ) async throws {
         engine = try MemoryEngine()
         directory = try TemporaryDirectory()
         for member in 0..<count { try await start(member, change) }
-        try await ReplicatedController(self[0]).configure(Replicas.configuration)
+        if let configuration { try await ReplicatedController(self[0]).configure(configuration) }
     }
 
     subscript(_ member: Int) -> RaftPlug {
