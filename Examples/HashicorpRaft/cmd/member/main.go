@@ -1,0 +1,70 @@
+// Command member runs one member of the key-value store in the region "us".
+package main
+
+import (
+	"context"
+	"flag"
+	"log"
+	"net/http"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"example.com/raftkv/kv"
+)
+
+var (
+	dir         = flag.String("dir", "data", "the member's directory")
+	httpAddress = flag.String("http", "127.0.0.1:8001", "the address of the API, which also identifies the member")
+	raftAddress = flag.String("raft", "127.0.0.1:9001", "the address for Raft")
+	bootstrap   = flag.Bool("bootstrap", false, "start a new cluster with this member")
+	cluster     = flag.String("cluster", "raftkv", "the name of the deployment")
+	remote      = flag.String("remote", "", `the URL of the region "eu"; without it, the member has no plug`)
+)
+
+func main() {
+	flag.Parse()
+	if err := run(); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run() error {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+
+	transport, err := raft.NewTCPTransport(*raftAddress, nil, 3, 10*time.Second, os.Stderr)
+	if err != nil {
+		return err
+	}
+	config := kv.Config{Dir: *dir, Raft: raft.DefaultConfig(), Transport: transport, Bootstrap: *bootstrap}
+	config.Raft.LocalID = raft.ServerID(*httpAddress)
+	config.Raft.LogLevel = "INFO"
+	if *remote != "" {
+		config.Replication = &kv.Replication{
+			Cluster: *cluster,
+			Local:   "us",
+			Remote:  []string{"eu"},
+			Sinks:   map[string]string{"eu": *remote},
+		}
+	}
+	store, err := kv.Open(config)
+	if err != nil {
+		return err
+	}
+
+	server := &http.Server{Addr: *httpAddress, Handler: store.Handler(), ReadHeaderTimeout: 10 * time.Second}
+	failed := make(chan error, 1)
+	go func() { failed <- server.ListenAndServe() }()
+	select {
+	case err := <-failed:
+		store.Close()
+		return err
+	case <-ctx.Done():
+		server.Close()
+		return store.Close()
+	}
+}

@@ -1,0 +1,161 @@
+package kv
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"example.com/raftkv/holdfast"
+)
+
+// maxBodyBytes leaves room for the plug's entries, which have up to 1 MiB.
+const maxBodyBytes = 2 << 20
+
+type status struct {
+	Leader    string `json:"leader"`
+	LastIndex uint64 `json:"lastIndex"`
+	HasPlug   bool   `json:"hasPlug"`
+}
+
+// Handler serves clients, operators and the other members. It has no authentication.
+func (s *Store) Handler() http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if err := s.route(w, r); err != nil {
+			http.Error(w, err.Error(), statusCode(err))
+		}
+	})
+}
+
+func statusCode(err error) int {
+	switch {
+	case errors.Is(err, ErrInvalid), errors.Is(err, holdfast.ErrMalformedRequest):
+		return http.StatusBadRequest
+	case errors.Is(err, holdfast.ErrFull):
+		return http.StatusTooManyRequests
+	case errors.Is(err, holdfast.ErrNotProposed), errors.Is(err, raft.ErrNotLeader):
+		return http.StatusMisdirectedRequest
+	default:
+		return http.StatusServiceUnavailable
+	}
+}
+
+func (s *Store) route(w http.ResponseWriter, r *http.Request) error {
+	if strings.HasPrefix(r.URL.Path, "/keys/") {
+		return s.serveKey(w, r, strings.TrimPrefix(r.URL.Path, "/keys/"))
+	}
+	query := r.URL.Query()
+	switch r.Method + " " + r.URL.Path {
+	case "GET /keys":
+		return json.NewEncoder(w).Encode(s.fsm.copyState().Values)
+	case "GET /status":
+		current := status{Leader: s.leaderID(), LastIndex: s.raft.LastIndex(), HasPlug: s.fsm.plug != nil}
+		return json.NewEncoder(w).Encode(current)
+	case "POST /members":
+		return s.AddMember(query.Get("http"), query.Get("raft"))
+	case "DELETE /members":
+		return s.RemoveMember(query.Get("http"))
+	case "POST /replication":
+		return s.StartReplication(r.Context())
+	case "POST /resync":
+		return s.Resync(r.Context())
+	case "GET /backup":
+		return s.serveBackup(w, r)
+	case "POST /restore":
+		epoch, err := strconv.ParseUint(query.Get("epoch"), 10, 64)
+		if err != nil {
+			return fmt.Errorf("%w: pass the highest epoch that a region has seen as ?epoch=N", ErrInvalid)
+		}
+		return s.Restore(r.Body, epoch)
+	case "POST /holdfast":
+		return s.serveCall(w, r)
+	case "POST /raft/snapshot":
+		return s.raft.Snapshot().Error()
+	case "POST /raft/entries":
+		return s.serveForwarded(w, r)
+	default:
+		http.NotFound(w, r)
+		return nil
+	}
+}
+
+func (s *Store) serveKey(w http.ResponseWriter, r *http.Request, key string) error {
+	switch r.Method {
+	case http.MethodPut:
+		value, err := readBody(w, r)
+		if err != nil {
+			return err
+		}
+		return s.Set(key, string(value))
+	case http.MethodDelete:
+		return s.Delete(key)
+	case http.MethodGet:
+		if value, found := s.Get(key); found {
+			io.WriteString(w, value)
+		} else {
+			http.NotFound(w, r)
+		}
+	default:
+		w.Header().Set("Allow", "GET, PUT, DELETE")
+		w.WriteHeader(http.StatusMethodNotAllowed)
+	}
+	return nil
+}
+
+// serveBackup finishes the backup before it responds, so that a failed one cannot have the status 200.
+func (s *Store) serveBackup(w http.ResponseWriter, r *http.Request) error {
+	file, err := os.CreateTemp(s.fsm.scratch, "backup")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(file.Name())
+	defer file.Close()
+	if err := s.Backup(file); err != nil {
+		return err
+	}
+	w.Header().Set("Content-Type", "application/gzip")
+	http.ServeContent(w, r, "", time.Time{}, file)
+	return nil
+}
+
+func (s *Store) serveCall(w http.ResponseWriter, r *http.Request) error {
+	if s.fsm.plug == nil {
+		return errNoPlug
+	}
+	request, err := readBody(w, r)
+	if err != nil {
+		return err
+	}
+	response, err := s.fsm.plug.CallRaw(string(request))
+	if err == nil {
+		io.WriteString(w, response)
+	}
+	return err
+}
+
+func (s *Store) serveForwarded(w http.ResponseWriter, r *http.Request) error {
+	data, err := readBody(w, r)
+	if err != nil {
+		return err
+	}
+	// A malformed entry in the log would stop every member.
+	if _, err := decodeEntry(data); err != nil {
+		return err
+	}
+	return s.commit(data)
+}
+
+func readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBodyBytes))
+	if err != nil {
+		return nil, fmt.Errorf("%w: %v", ErrInvalid, err)
+	}
+	return body, nil
+}

@@ -1,0 +1,212 @@
+// Package kv is a key-value store on hashicorp/raft, whose changes reach other regions through Holdfast.
+package kv
+
+import (
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb"
+
+	"example.com/raftkv/holdfast"
+)
+
+const (
+	maxKeyBytes   = 1 << 10
+	maxValueBytes = 64 << 10
+	timeout       = 10 * time.Second
+)
+
+// ErrInvalid is wrapped by the errors of requests that must be corrected before they are repeated.
+var ErrInvalid = errors.New("invalid request")
+
+var errNoPlug = fmt.Errorf("%w: the member runs without Holdfast; restart it with a remote region", ErrInvalid)
+
+// Config describes one member.
+type Config struct {
+	Dir string
+	// Raft.LocalID must be the address at which the member serves Handler, because followers forward entries to it.
+	Raft      *raft.Config
+	Transport raft.Transport
+	// Bootstrap makes this the first member of a new cluster, unless Dir has data.
+	Bootstrap bool
+	// Replication is nil for a member without a plug, which behaves like the store before it adopted Holdfast.
+	Replication *Replication
+}
+
+// Replication describes the deployment.
+type Replication struct {
+	Cluster string            // its name
+	Local   string            // this cluster's region
+	Remote  []string          // the regions that receive the changes
+	Sinks   map[string]string // the URL of each remote region
+}
+
+// A Store is one member of the cluster.
+type Store struct {
+	config Config
+	fsm    *fsm
+	logs   *raftboltdb.BoltStore
+	raft   *raft.Raft
+	closed chan struct{}
+}
+
+// Open starts a member with the data in its directory.
+func Open(config Config) (*Store, error) {
+	s := &Store{config: config, closed: make(chan struct{})}
+	s.fsm = &fsm{
+		scratch: filepath.Join(config.Dir, "scratch"),
+		enabled: make(chan struct{}),
+		state:   state{Values: map[string]string{}},
+	}
+	// The plug comes before the engine, which restores a snapshot while it starts.
+	for _, step := range []func() error{s.openDir, s.openPlug, s.startRaft} {
+		if err := step(); err != nil {
+			s.Close()
+			return nil, err
+		}
+	}
+	go s.connectWhenEnabled()
+	return s, nil
+}
+
+func (s *Store) openDir() (err error) {
+	if err := os.MkdirAll(s.config.Dir, 0o700); err != nil {
+		return err
+	}
+	if s.logs, err = raftboltdb.NewBoltStore(filepath.Join(s.config.Dir, "raft.db")); err != nil {
+		return err
+	}
+	// This process has the log's lock now, so any temporary files are left from a crash.
+	if err := os.RemoveAll(s.fsm.scratch); err != nil {
+		return err
+	}
+	return os.Mkdir(s.fsm.scratch, 0o700)
+}
+
+func (s *Store) openPlug() (err error) {
+	if s.config.Replication == nil {
+		return nil
+	}
+	s.fsm.plug, err = holdfast.Open(holdfast.Options{
+		Path:      filepath.Join(s.config.Dir, "holdfast"),
+		Cluster:   s.config.Replication.Cluster,
+		Name:      plugName(string(s.config.Raft.LocalID)),
+		Heartbeat: s.config.Replication.Local,
+		Sinks:     s.config.Replication.Sinks,
+		Log:       func(_ int, line string) { log.Print("holdfast: ", line) },
+	})
+	return err
+}
+
+// plugName replaces the characters of an address that Holdfast does not allow in a member's name.
+func plugName(id string) string {
+	return strings.NewReplacer(":", "_", "[", "", "]", "").Replace(id)
+}
+
+func (s *Store) startRaft() error {
+	snapshots, err := raft.NewFileSnapshotStore(s.config.Dir, 2, os.Stderr)
+	if err != nil {
+		return err
+	}
+	cache, err := raft.NewLogCache(512, s.logs)
+	if err != nil {
+		return err
+	}
+	s.raft, err = raft.NewRaft(s.config.Raft, s.fsm, cache, s.logs, snapshots, s.config.Transport)
+	if err != nil || !s.config.Bootstrap {
+		return err
+	}
+	self := raft.Server{ID: s.config.Raft.LocalID, Address: s.config.Transport.LocalAddr()}
+	err = s.raft.BootstrapCluster(raft.Configuration{Servers: []raft.Server{self}}).Error()
+	if errors.Is(err, raft.ErrCantBootstrap) {
+		return nil
+	}
+	return err
+}
+
+// Close stops the engine, and then the plug. Call it once.
+func (s *Store) Close() (err error) {
+	close(s.closed)
+	if s.raft != nil {
+		err = s.raft.Shutdown().Error()
+	}
+	if s.fsm.plug != nil {
+		s.fsm.plug.Close()
+	}
+	if s.logs != nil {
+		if closeErr := s.logs.Close(); err == nil {
+			err = closeErr
+		}
+	}
+	return err
+}
+
+// Get reads this member's copy, which can lack the newest changes.
+func (s *Store) Get(key string) (value string, found bool) {
+	return s.fsm.get(key)
+}
+
+// Set returns when the change is committed, and so will reach the regions. It works on any member. Nothing has changed
+// after ErrInvalid, holdfast.ErrFull or holdfast.ErrNotProposed. After other errors, the outcome can be unknown.
+func (s *Store) Set(key, value string) error {
+	if err := validate(key, value); err != nil {
+		return err
+	}
+	write := holdfast.Write{Key: []byte(key), Value: []byte(value)}
+	return s.change(write, entry{op: opSet, args: [][]byte{write.Key, write.Value}})
+}
+
+// Delete removes a key, with the same guarantees as Set.
+func (s *Store) Delete(key string) error {
+	if err := validate(key, ""); err != nil {
+		return err
+	}
+	write := holdfast.Write{Kind: holdfast.Delete, Key: []byte(key)}
+	return s.change(write, entry{op: opDelete, args: [][]byte{write.Key}})
+}
+
+// change applies backpressure before it proposes the entry, because a committed write cannot be refused.
+func (s *Store) change(write holdfast.Write, e entry) (err error) {
+	if regions := s.fsm.regions(); len(regions) == 0 {
+		// The entry needs a time all the same, because the replication may start before it is committed.
+		e.timeMs = time.Now().UnixMilli()
+	} else if e.timeMs, err = s.fsm.plug.CheckAppend([]holdfast.Write{write}, regions); err != nil {
+		return err
+	}
+	return s.propose(e)
+}
+
+// validate keeps NUL out of the keys, because the markers of a resync begin with it.
+func validate(key, value string) error {
+	if key == "" || len(key) > maxKeyBytes || !utf8.ValidString(key) || strings.ContainsRune(key, 0) {
+		return fmt.Errorf("%w: a key must have 1 to %d bytes of UTF-8 without NUL", ErrInvalid, maxKeyBytes)
+	}
+	if len(value) > maxValueBytes || !utf8.ValidString(value) {
+		return fmt.Errorf("%w: a value must have at most %d bytes of UTF-8", ErrInvalid, maxValueBytes)
+	}
+	return nil
+}
+
+// AddMember adds a voter. It works on the leader. The new member's plug needs no step of its own.
+func (s *Store) AddMember(id, raftAddress string) error {
+	if id == "" || raftAddress == "" {
+		return fmt.Errorf("%w: a member needs its HTTP address and its Raft address", ErrInvalid)
+	}
+	return s.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(raftAddress), 0, timeout).Error()
+}
+
+// RemoveMember removes a member that you have stopped. It works on the leader.
+func (s *Store) RemoveMember(id string) error {
+	if err := s.raft.RemoveServer(raft.ServerID(id), 0, timeout).Error(); err != nil || len(s.fsm.regions()) == 0 {
+		return err
+	}
+	// Holdfast would otherwise count the member for ten more minutes.
+	return s.fsm.plug.Call("forget", holdfast.Fields{"member": plugName(id)}, nil)
+}
