@@ -1,0 +1,143 @@
+package cluster
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// A Process is a server that can be killed, and started again at the same address.
+type Process struct {
+	Name    string
+	Address string
+	cluster *Cluster
+	command *exec.Cmd // nil while the process is meant to be down
+	exited  chan struct{}
+}
+
+func (p *Process) dataPath() string { return filepath.Join(p.cluster.dir, p.Name) }
+
+func (p *Process) start(program, readyPath string, args ...string) {
+	c := p.cluster
+	output, err := os.OpenFile(p.dataPath()+".log", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	c.Check(err)
+	defer output.Close()
+	command := exec.Command(filepath.Join(c.programs, program), append(args, "-http", p.Address)...)
+	command.Env = append(os.Environ(), "no_proxy=127.0.0.1")
+	command.Stdout = output
+	command.Stderr = output
+	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	c.Check(command.Start())
+	exited := make(chan struct{})
+	go func() {
+		command.Wait()
+		close(exited)
+	}()
+	p.command = command
+	p.exited = exited
+	c.Await(p.Name+" to start", func() error { return p.Do("GET", readyPath, "", nil) })
+}
+
+// PID identifies the running process.
+func (p *Process) PID() int { return p.command.Process.Pid }
+
+// Signal sends a signal to the running process.
+func (p *Process) Signal(signal os.Signal) { p.cluster.Check(p.command.Process.Signal(signal)) }
+
+// Kill ends the process with SIGKILL, if it runs.
+func (p *Process) Kill() {
+	if p.command != nil {
+		p.command.Process.Kill()
+		<-p.exited
+		p.command = nil
+	}
+}
+
+// Stop sends SIGTERM, and requires a clean exit.
+func (p *Process) Stop() {
+	p.Signal(syscall.SIGTERM)
+	select {
+	case <-p.exited:
+	case <-time.After(patience):
+		p.cluster.t.Fatalf("%s does not stop", p.Name)
+	}
+	if !p.command.ProcessState.Success() {
+		p.cluster.Check(p.crash())
+	}
+	p.command = nil
+}
+
+// Wipe kills the process, and deletes its data.
+func (p *Process) Wipe() {
+	p.Kill()
+	p.cluster.Check(os.RemoveAll(p.dataPath()))
+}
+
+func (p *Process) crash() error {
+	select {
+	case <-p.exited:
+		if p.command != nil {
+			return fmt.Errorf("%s has ended with %v", p.Name, p.command.ProcessState)
+		}
+	default:
+	}
+	return nil
+}
+
+// Log returns all that the process has printed, including before its restarts.
+func (p *Process) Log() string {
+	text, _ := os.ReadFile(p.dataPath() + ".log")
+	return string(text)
+}
+
+// A StatusError is a response other than 200.
+type StatusError struct {
+	Code int
+	Text string
+}
+
+func (e *StatusError) Error() string { return fmt.Sprintf("%s (status %d)", e.Text, e.Code) }
+
+var client = &http.Client{Timeout: patience, Transport: &http.Transport{MaxIdleConnsPerHost: 16}}
+
+// Do makes a request. result is nil, a *string for the response's body, or a pointer for its decoded JSON.
+func (p *Process) Do(method, path, body string, result any) error {
+	request, err := http.NewRequest(method, "http://"+p.Address+path, strings.NewReader(body))
+	if err != nil {
+		return err
+	}
+	response, err := client.Do(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	data, err := io.ReadAll(response.Body)
+	if err != nil {
+		return err
+	}
+	if response.StatusCode != http.StatusOK {
+		return &StatusError{response.StatusCode, p.Name + ": " + strings.TrimSpace(string(data))}
+	}
+	switch result := result.(type) {
+	case nil:
+		return nil
+	case *string:
+		*result = string(data)
+		return nil
+	default:
+		return json.Unmarshal(data, result)
+	}
+}
+
+// Values returns the keys that a member or the region has now.
+func (p *Process) Values() (values map[string]string) {
+	p.cluster.Check(p.Do("GET", "/keys", "", &values))
+	return values
+}

@@ -1,0 +1,39 @@
+package longruns
+
+import (
+	"net/http"
+	"testing"
+)
+
+func TestARollingDeployAdoptsHoldfastAndSendsTheOldKeys(t *testing.T) {
+	options := testMembers
+	options.WithoutPlug = true
+	c := start(t, options)
+	c.OnLeader("POST", "/test/load", "64 5000", nil)
+	w := c.Write("key").Advance(burst)
+
+	// An old member crashes if it gets one of the plug's entries, which fails the test.
+	c.WithoutPlug = false
+	for _, m := range c.Members {
+		awaitRefusal(t, c, http.StatusBadRequest, func() error {
+			return c.Leader().Do("POST", "/replication", "", nil)
+		})
+		m.Snapshot()
+		m.Kill()
+		m.Start()
+		w.Advance(3 * burst)
+	}
+	c.OnLeader("POST", "/replication", "", nil)
+	w.Advance(burst)
+
+	// All snapshots are still from before the adoption, and have no part for the plug.
+	restartAll(c)
+	w.Advance(burst)
+	m := victim(t, c, 1)
+	m.Wipe()
+	w.Advance(burst)
+	m.Start()
+	if c.Verify(w.Advance(burst).Stop())["k999"] == "" {
+		t.Error("the keys from before the adoption are gone")
+	}
+}

@@ -1,0 +1,53 @@
+// Command testmember is a member that can also cut its Raft connections, and generate load within its process.
+package main
+
+import (
+	"flag"
+	"log"
+	"net"
+	"net/http"
+	"os"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"example.com/raftkv/kv"
+)
+
+func main() {
+	config := kv.Config{Raft: raft.DefaultConfig()}
+	flag.StringVar(&config.Dir, "dir", "", "the member's directory")
+	flag.BoolVar(&config.Bootstrap, "bootstrap", false, "start a new cluster with this member")
+	flag.Uint64Var(&config.Raft.TrailingLogs, "trailing", config.Raft.TrailingLogs, "entries kept after a snapshot")
+	httpAddress := flag.String("http", "127.0.0.1:8001", "the address of the API")
+	raftAddress := flag.String("raft", "127.0.0.1:9001", "the address for Raft")
+	remote := flag.String("remote", "", `the URL of the region "eu"; without it, the member has no plug`)
+	deliver := flag.Bool("deliver", true, "deliver the queue")
+	flag.Parse()
+
+	listener, err := net.Listen("tcp", *raftAddress)
+	if err != nil {
+		log.Fatal(err)
+	}
+	network := &network{Listener: listener}
+	config.Transport = raft.NewNetworkTransport(network, 3, 10*time.Second, os.Stderr)
+	config.Raft.LocalID = raft.ServerID(*httpAddress)
+	config.Raft.LogLevel = "INFO"
+	if *remote != "" {
+		config.Replication = &kv.Replication{Cluster: "raftkv", Local: "us", Remote: []string{"eu"}}
+		if *deliver {
+			config.Replication.Sinks = map[string]string{"eu": *remote}
+		}
+	}
+	store, err := kv.Open(config)
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	mux := http.NewServeMux()
+	mux.Handle("/", store.Handler())
+	mux.Handle("/test/load", loadHandler{store})
+	mux.HandleFunc("/test/cut", func(http.ResponseWriter, *http.Request) { network.cut.Store(true) })
+	mux.HandleFunc("/test/heal", func(http.ResponseWriter, *http.Request) { network.cut.Store(false) })
+	log.Fatal(http.ListenAndServe(*httpAddress, mux))
+}
