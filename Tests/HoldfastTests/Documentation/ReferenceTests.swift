@@ -9,7 +9,7 @@ import Testing
         Example(name: "readme1", file: page("Holdfast"), run: readme1),
         Example(name: "testing1", file: page("HoldfastTesting", in: "Testing/"), run: testing1),
         Example(name: "regionFailover1", file: page("RegionFailover"), source: source, run: regionFailover1),
-        Example(name: "readme2", file: raftPage, source: "ReplicationExamples.swift", blockNumber: 1, run: readme2),
+        Example(name: "raftApply1", file: raftPage, source: "ReplicationExamples.swift", run: raftApply1),
         Example(name: "raftApply2", file: raftPage, source: "ReplicationExamples.swift", run: raftApply2),
     ]
 

@@ -1,3 +1,4 @@
+import Foundation
 import Holdfast
 import HoldfastTesting
 import RaftApply
@@ -34,7 +35,7 @@ func raftApply2(_ directory: String) async throws {
     for replica in members { await replica.stateMachine.close() }
 }
 
-func readme2(_ directory: String) async throws {
+func raftApply1(_ directory: String) async throws {
     let stateMachine = try await FailoverStateMachine.open(at: directory + "/state", cluster: Array("orders".utf8))
     let plug = RaftPlug(stateMachine, options: ReplicaOptions(name: "n1"))
 
@@ -51,6 +52,46 @@ func readme2(_ directory: String) async throws {
     try await replicated.configure(FailoverConfiguration(local: "us", regions: ["us", "eu"]))
     try await replicated.append(key: "user:7", value: "blue", to: "eu")
     print(try await replicated.head(of: "eu", .linearizable).map(\.write.keyText))  // ["user:7"]
+    await engine.end()
+    await plug.close()
+}
+
+func readme2(_ directory: String) async throws {
+    // The log has your own entries, and those that the plug proposes.
+    enum Entry: Codable {
+        case set(key: String, value: String, time: Int64)
+        case holdfast([UInt8])
+    }
+
+    let stateMachine = try await FailoverStateMachine.open(at: directory + "/state", cluster: Array("orders".utf8))
+    let plug = RaftPlug(stateMachine, options: ReplicaOptions(name: "n1"))
+
+    let engine = try MemoryEngine()
+    let callbacks = MemoryEngine.Callbacks(
+        apply: { bytes, index in
+            do {
+                switch try JSONDecoder().decode(Entry.self, from: Data(bytes)) {
+                case .holdfast(let entry): plug.apply(entry, at: index)
+                case .set(let key, let value, let milliseconds):
+                    // Change your own data here. The same entry queues the write, on every member.
+                    let time = Timestamp(milliseconds: milliseconds)
+                    try plug.apply(appending: [.put(key, value)], to: ["eu"], at: index, time: time)
+                }
+            } catch { fatalError("Entry \(index) cannot be applied: \(error)") }
+        },
+        snapshot: { file in try plug.snapshot(to: file) },
+        restore: { file in try plug.restore(from: file) }
+    )
+    @Sendable func propose(_ entry: Entry) async throws { try await engine.propose(Array(JSONEncoder().encode(entry))) }
+    try engine.start(0, callbacks)
+    plug.connect { entry in try await propose(.holdfast(entry)) }
+    let controller = ReplicatedController(plug)
+    try await controller.configure(FailoverConfiguration(local: "us", regions: ["us", "eu"]))
+
+    // A committed write is never refused, so check for room before you propose it.
+    let time = try plug.checkAppend([.put("user:7", "blue")], to: ["eu"])
+    try await propose(.set(key: "user:7", value: "blue", time: time.milliseconds))
+    print(try await controller.head(of: "eu", .linearizable).map(\.write.keyText))  // ["user:7"]
     await engine.end()
     await plug.close()
 }
