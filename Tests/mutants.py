@@ -483,6 +483,13 @@ MUTANTS = [
         "CommittedAppendTests/emptySnapshot",
     ),
     (
+        "an empty plug continues with committed appends",
+        REPLICA + "Plug/PluggedEngine.swift",
+        "index < entry.index",
+        "@, !ON",
+        "CommittedAppendTests/emptyMember",
+    ),
+    (
         "a rollback reuses the positions",
         REPLICA + "Plug/RaftPlug+Rollback.swift",
         "positionGap =",

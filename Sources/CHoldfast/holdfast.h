@@ -164,7 +164,8 @@ holdfast_error *holdfast_apply_append(holdfast_plug *plug, uint64_t index, int64
 // These functions block on the disk, for seconds if the state is large, but never wait for the engine.
 
 // Makes all entries so far durable. On success, it stores the index of the last one in *durable_index, unless that is
-// NULL. Right after holdfast_open, that is the index after which the engine must deliver all entries again.
+// NULL. At a start, and after any holdfast_restore, that is the index after which the engine must deliver all entries
+// again. It is 0 if a damaged store was discarded. If your log does not reach back that far, restore a snapshot first.
 holdfast_error *holdfast_sync(holdfast_plug *plug, uint64_t *durable_index);
 
 // Atomically replaces the file at `path` with a durable snapshot of all entries so far, which any member can restore.

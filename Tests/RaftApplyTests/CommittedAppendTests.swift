@@ -232,6 +232,21 @@ import Testing
 
     // MARK: Equal states
 
+    @Test("a member that began in the middle of the log stops at another's report", arguments: [false, true])
+    func emptyMember(hasAppended: Bool) async throws {
+        let cluster = try await RollbackCluster()
+        let empty = try await Plugs.open(cluster.directory.appending("empty"))
+        let writes = hasAppended ? puts(1...1) : []
+        try empty.apply(appending: writes, to: ["eu"], at: 1_000_000, time: Timestamp(milliseconds: 1))
+        try empty.sync()
+        let report = cluster.plugs[0].replica.report(StoreStatus(synced: 1_000_000))
+        empty.apply(Note.report(report, leads: false).encoded(), at: 1_000_001)
+        let error = #expect(throws: HoldfastError.self) { try empty.sync() }
+        #expect(error?.code == .needsSnapshot)
+        await empty.close()
+        #expect(try await cluster.end())
+    }
+
     @Test("the snapshot of a member that began in the middle of the log erases no queues") func emptySnapshot()
         async throws
     {

@@ -44,8 +44,11 @@ final class PluggedEngine: ConsensusEngine {
     let handed = ApplyQueue()
     /// The log index of the first command that this member received, if it started with an empty store.
     ///
-    /// It is reset to nil when a snapshot is restored. `checkBegin` uses it to detect that earlier entries are missing.
+    /// Until that command, it is the index of the latest entry. It is reset to nil when a snapshot is restored.
+    /// `checkBegin` uses it to detect that earlier entries are missing.
     let begin = Lock<UInt64?>(nil)
+    /// The lowest index at which any member has reported a command.
+    let firstReportedCommand = Lock<UInt64>(.max)
     /// The highest index that the apply loop has finished with, whether or not that entry was a command.
     let processedIndex = Lock<UInt64>(0)
     let appends: PendingAppends
@@ -240,6 +243,10 @@ final class PluggedEngine: ConsensusEngine {
             case .read: break
             case .report(let report, let leads):
                 state.reports[report.member] = (report, state.steady.advance(to: now))
+                // An index beyond the report itself belongs to another log.
+                if let index = report.health?.firstSessionIndex, index < entry.index {
+                    firstReportedCommand.withLock { $0 = min($0, index) }
+                }
                 // A member of an earlier version does not report whether it leads. If the engine names leaders, it may.
                 guard leads ?? (state.connection?.isLeading != nil) else { return }
                 state.claims.yield(at: entry.index, now: now)

@@ -33,9 +33,11 @@ extension Replica {
             $0.index > before.applied.lastCommandIndex && !CommandEnvelope.hasChecksum($0.command)
         }
         if let foreign { commands.removeAll { $0.index >= foreign.index } }
-        if let first = commands.first {
-            if stateMachine.applied.index == 0 { engine.begin.withLock { $0 = first.index } }
-            if let begin = engine.begin.withLock({ $0 }) { try checkBegin(begin, commands) }
+        if before.applied.index == 0 {
+            engine.begin.withLock { $0 = commands.first?.index ?? entries.last?.index }
+        }
+        try checkBegin(of: engine, commands)
+        if !commands.isEmpty {
             guard try await takeWhenSpaceAllows(commands, from: engine.handed) else { return }
             engine.appends.applied(stateMachine.holder.published, after: before)
         }
@@ -84,17 +86,19 @@ extension Replica {
 
     /// Throws `needsSnapshot` if this member started empty in the middle of the log.
     ///
-    /// A command whose session was opened before `begin` proves that the member has missed earlier entries.
-    private func checkBegin(_ begin: UInt64, _ commands: [LogEntry]) throws(HoldfastError) {
-        guard commands.contains(where: { (1..<begin).contains(CommandEnvelope.sessionIndex(of: $0.command)) }) else {
-            return
-        }
+    /// A session that was opened before its first command proves that. The application's entries have no session, so the
+    /// other members also name one in their reports.
+    private func checkBegin(of engine: PluggedEngine, _ commands: [LogEntry]) throws(HoldfastError) {
+        guard let begin = engine.begin.withLock({ $0 }) else { return }
+        let sessions = commands.lazy.map { CommandEnvelope.sessionIndex(of: $0.command) }
+        guard engine.firstReportedCommand.withLock({ $0 < begin }) || sessions.contains(where: { $0 > 0 && $0 < begin })
+        else { return }
         throw HoldfastError(
             code: .needsSnapshot,
             message:
-                "This member started empty, but its Raft engine delivered only the entries from index \(begin) on. "
+                "This member started empty, but its Raft engine has skipped entries before index \(begin). "
                 + "Remove this member's data from the engine too, so that it receives a snapshot from another "
-                + "member."
+                + "member. If it has delivered a queue since it started, resynchronise that region."
         )
     }
 }

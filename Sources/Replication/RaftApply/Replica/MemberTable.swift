@@ -19,6 +19,8 @@ package struct MemberHealth: Sendable, Hashable, Codable {
     var log: [LogGrowth.Span] = []
     /// True if the member has stopped, because the log has lost commands that it has applied.
     var hasLostCommands: Bool?
+    /// The index of an early command that the member has applied, by which a plug finds that it has missed entries.
+    var firstSessionIndex: UInt64?
 
     /// Other releases read and write this JSON, so a key never changes, and a new property must be optional.
     private enum CodingKeys: String, CodingKey {
@@ -30,6 +32,7 @@ package struct MemberHealth: Sendable, Hashable, Codable {
         case snapshotFailure = "snapshotFailure"
         case log = "log"
         case hasLostCommands = "hasLostCommands"
+        case firstSessionIndex = "firstSessionIndex"
     }
 
     /// How long the member's work takes: the age of its unfinished work, or the mean of its recent slow operations.

@@ -17,12 +17,14 @@ final class ReplicaHolder: Sendable {
         var unqueued: [UnqueuedWrites]
         /// The index through which the state includes every entry of the log.
         var coveredIndex: UInt64
+        var firstSessionIndex: UInt64?
 
         init(_ state: ReplicaState) {
             applied = state.applied
             machine = state.failover?.committed
             queueBytes = state.queueBytes
             capacity = state.capacity
+            firstSessionIndex = state.sessions.firstIndex
             unqueued = state.unqueued
             coveredIndex = max(state.applied.lastCommandIndex, state.processedIndex)
         }

@@ -38,6 +38,8 @@ struct SessionTable: Sendable {
     private(set) var sum: Hash128
     /// The total size in bytes of the stored parts of incomplete commands, which is saved with the applied index.
     private(set) var stagedBytes: UInt64
+    /// The index that opened the oldest session which this table has had since it was loaded.
+    private(set) var firstIndex: UInt64?
 
     /// Loads the sessions from the rows of a store.
     init(_ transaction: borrowing StoreTransaction, _ applied: RaftRows.Applied) throws(HoldfastError) {
@@ -55,6 +57,7 @@ struct SessionTable: Sendable {
             case .applied, .digest: break
             }
         }
+        firstIndex = sessions.keys.min()?.index
     }
 
     // MARK: Commands
@@ -71,6 +74,7 @@ struct SessionTable: Sendable {
         assert(sessions[session] == nil, "the session \(session) is opened twice")
         let row = RaftRows.Session(respondedBelow: 1, lastIndex: session.index)
         sessions[session] = Session(row: row)
+        firstIndex = firstIndex ?? session.index
         try put(row.encoded(), RaftRows.sessionKey(session.bytes), &transaction)
     }
 

@@ -49,6 +49,9 @@ extension Recorder {
         health.pendingMs = 19
         health.hasLostCommands = false
         #endif
+        #if !RELEASE_1_1_0 && !RELEASE_1_2_0
+        health.firstSessionIndex = 1_000_000
+        #endif
         var report = MemberReport(
             member: "complete",
             syncedIndex: 1,
