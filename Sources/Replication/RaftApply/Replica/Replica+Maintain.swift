@@ -113,10 +113,17 @@ extension Replica {
             let open = members.count - votes.count
             guard isMajorityElsewhere || own + open < most else { continue }
             guard isMajorityElsewhere else { throw .noMajority(at: index, among: votes) }
+            let remedy =
+                if case .callbacks = source {
+                    "needs another member's snapshot: restart it without its data in the Raft engine. If it has "
+                        + "delivered queues since it diverged, resynchronise those regions."
+                } else {
+                    "will fetch a snapshot from another member when it is restarted."
+                }
             throw HoldfastError(
                 code: .digestMismatch,
                 message: "At index \(index), this replica's state, \(digest), differs from the majority's. It has "
-                    + "stopped, and will fetch a snapshot from another member when it is restarted."
+                    + "stopped, and \(remedy)"
             )
         }
     }

@@ -73,7 +73,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         if let reason = try directory.reasonForSnapshot() {
             guard try await canRebuild() else { throw .lastCopy(in: path, reason) }
             options.logger.warning(
-                "The replica starts empty, and will fetch a snapshot",
+                "The replica starts empty, and needs a snapshot or the whole log",
                 metadata: ["holdfast.path": "\(path)", "holdfast.error": "\(reason)"]
             )
             try directory.setAside()
