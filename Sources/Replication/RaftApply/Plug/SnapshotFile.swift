@@ -53,11 +53,16 @@ package struct SnapshotFile: Codable, Sendable {
 
     /// Reads the trailer of a snapshot file.
     init(of path: String) throws(HoldfastError) {
-        let found = try system { () throws(SystemError) in try Self.find(in: try File(regular: path, O_RDONLY)) }
-        guard let file = found?.trailer else {
+        let isDirectory = FileSystem.exists(path + "/.")
+        let found = try system { () throws(SystemError) in
+            isDirectory ? nil : try Self.find(in: try File(regular: path, O_RDONLY))
+        }
+        guard let file = found?.trailer, found?.offset == Int64(exactly: file.manifest.bytes) else {
             throw HoldfastError(
                 code: .damaged,
-                message: "'\(path)' is not a complete snapshot of a RaftPlug. Nothing was changed. Fetch it again."
+                message:
+                    "'\(path)' is not a complete snapshot of a RaftPlug. Nothing was changed. Pass exactly the file that "
+                    + "the plug's 'snapshot' wrote, without the application's data. If you did, fetch it again."
             )
         }
         self = file
