@@ -48,7 +48,9 @@ final class Member: Sendable {
         let deliveries = Deliveries(Receivers(options.sinks), logger)
         plug = RaftPlug(state, options: replicaOptions) { replica in
             let target = ReplicatedController(replica).target
-            try await RegionReplays(target, member: options.name, deliveries, Shutdown(), readmits: true).run()
+            try await RegionReplays(target, member: options.name, deliveries, Shutdown(), readmits: true).run(
+                in: options.heartbeat ?? target.machine?.configuration.local
+            )
         }
         let controller = ReplicatedController(plug)
         session = ControlSession(by: "the application") { controller.target }

@@ -27,7 +27,10 @@ package struct RegionReplays: Sendable {
     }
 
     /// Runs until the task is cancelled; regions and receivers can be added, changed and removed meanwhile.
-    package func run() async throws {
+    ///
+    /// - Parameter ownRegion: A region that needs no receiver, because this process is part of it.
+    /// - Throws: The error that has ended a replay.
+    package func run(in ownRegion: RegionID? = nil) async throws {
         try await withThrowingDiscardingTaskGroup { group in
             if readmits { group.addTask { while await Self.pause() { await readmit() } } }
             var (started, reported): (Set<RegionID>, [String]) = ([], [])
@@ -37,8 +40,8 @@ package struct RegionReplays: Sendable {
                     group.addTask { try await follow(region) }
                 }
                 // Do not warn if there are no receivers at all: the clients of such a node pull from the queues.
-                let missing =
-                    receivers.isEmpty ? [] : target.regions.filter { receivers[$0] == nil }.map(\.rawValue).sorted()
+                let unserved = target.regions.filter { receivers[$0] == nil && $0 != ownRegion }
+                let missing = receivers.isEmpty ? [] : unserved.map(\.rawValue).sorted()
                 if !missing.isEmpty, missing != reported {
                     target.logger.warning(
                         """
