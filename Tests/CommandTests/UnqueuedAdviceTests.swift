@@ -48,6 +48,8 @@ import Testing
         try await SingleMember.run { member in
             try await member.configure()
             try member.put("k", to: "ue")
+            let metrics = try await member.tool("info", "--format", "prometheus").lines
+            #expect(metrics.contains("holdfast_unqueued_writes 1"))
             let advice = try #require(try await warnings(member).first)
             let lost = try await member.tool("lost", "--region", "ue")
             #expect(lost.status == 0 && lost.errorOutput.contains("not queued for 'ue'"), "\(lost.errorOutput)")

@@ -11,6 +11,7 @@ enum ToolMetricName: String, CaseIterable {
     case lastTransaction = "holdfast_last_transaction"
     case fileBytes = "holdfast_data_file_bytes"
     case freeBytes = "holdfast_data_file_free_bytes"
+    case unqueuedWrites = "holdfast_unqueued_writes"
 
     /// The help text of the metric, which must match `Documentation/Metrics.md`.
     var help: String {
@@ -22,6 +23,7 @@ enum ToolMetricName: String, CaseIterable {
         case .lastTransaction: "The number of the last transaction that changed the store."
         case .fileBytes: "The size of the data file."
         case .freeBytes: "Bytes of pages that are free inside the data file."
+        case .unqueuedWrites: "Writes that a plug's application has committed, and that could not be queued."
         }
     }
 }
@@ -55,6 +57,7 @@ struct StoreExposition {
         case .lastTransaction: [([], .whole(space.lastTransaction))]
         case .fileBytes: [([], .whole(fileBytes))]
         case .freeBytes: [([], .whole(space.freeBytes))]
+        case .unqueuedWrites: [([], .whole(state.superblock.unqueued.reduce(0) { $0 &+ $1.count }))]
         }
     }
 
