@@ -16,11 +16,6 @@ final class Member: Sendable {
     private let services: Task<Void, Never>
     private let invalidNames = LogThrottle()
 
-    /// Stands for names that no region can have, so that the plug records their writes as for any unknown region.
-    ///
-    /// It becomes part of the replicated state, and so must never change.
-    private static let invalidRegion: RegionID = "_invalid-region-name_"
-
     static func open(_ options: MemberOptions, loggingTo output: HostLog.Output?) throws(HoldfastError) -> Member {
         let callbacks = Callbacks()
         let handler = HostLog(output: output, callbacks: callbacks, logLevel: options.logLevel)
@@ -97,7 +92,7 @@ final class Member: Sendable {
                 metadata: ["holdfast.index": "\(index)", "holdfast.error": "\(error.message)"]
             )
         }
-        try plug.apply(appending: writes, to: regions.valid + [Self.invalidRegion], at: index, time: time)
+        try plug.apply(appending: writes, to: regions.valid + [RaftPlug.invalidRegion], at: index, time: time)
     }
 
     /// Executes a request of the control protocol; the response can be a refusal that is no `HoldfastError`.

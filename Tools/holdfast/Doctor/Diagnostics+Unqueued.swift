@@ -1,4 +1,5 @@
 import Holdfast
+import RaftApply
 
 extension Diagnostics {
     /// Reports the writes that a plug's application has committed, but that could not be queued.
@@ -21,6 +22,10 @@ extension Diagnostics {
 
     /// How to remove the cause, and to get the missing data to its region; `add` is the command that adds the region.
     private static func repair(of record: UnqueuedWrites, _ state: StoreState?, add: String) -> String {
+        guard record.region != RaftPlug.invalidRegion else {
+            return "The application has passed a name that no region can have, which its log shows. Correct the "
+                + "application, and copy the data to the region that should have received it."
+        }
         guard let state else { return "Configure the deployment, and copy the data to the region." }
         guard state.wal == nil else {
             return "Stop the application from queueing writes with its own entries, and repeat the missing writes "

@@ -4,6 +4,11 @@ public import ReplayFormat
 public import ReplayStore
 
 extension RaftPlug {
+    /// Stands for a C caller's names that no region can have, whose writes are recorded as for any unknown region.
+    ///
+    /// It becomes part of the replicated state, and so must never change.
+    package static let invalidRegion: RegionID = "_invalid-region-name_"
+
     /// Checks that there is room for writes, before the application proposes the entry that will queue them.
     ///
     /// This is the only backpressure, because a committed write is never refused. The check covers the sizes, the
