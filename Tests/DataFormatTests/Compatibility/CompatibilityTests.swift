@@ -24,7 +24,8 @@ private enum Kept {
     ]
     /// Fixtures that can only be read, with a part of the error for a writer.
     static let readOnly: [String: String] = [
-        "backup": "holdfast restore", "replicated": "replica", "unknown-read-compatible-feature": "newer",
+        "backup": "holdfast restore", "plug": "replica", "replicated": "replica",
+        "unknown-read-compatible-feature": "newer",
     ]
 }
 
@@ -69,6 +70,16 @@ private enum Kept {
     @Test("an old store keeps the findings of the comparison") func comparison() throws {
         try Fixture(name: "wal-compared").copy(to: path)
         #expect(try StoreReader.open(path).withSnapshot { $0.superblock }.comparisonReport() == WALTargets.findings)
+    }
+
+    @Test("an old plug's store keeps its place in the log, and the record of unqueued writes") func plug() throws {
+        try Fixture(name: "plug").copy(to: path)
+        let superblock = try StoreReader.open(path).withSnapshot { $0.superblock }
+        let records = [
+            UnqueuedWrites("ue", count: 2, at: 1000, reason: .unknownRegion),
+            UnqueuedWrites("ap", count: 1, at: 1001, reason: .tooLarge),
+        ]
+        #expect(superblock.processedIndex == 1005 && superblock.unqueued == records)
     }
 
     @Test("an old store continues its write-ahead log, and remembers its outboxes") func wal() async throws {

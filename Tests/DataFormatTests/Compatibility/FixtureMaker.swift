@@ -1,5 +1,6 @@
 import Foundation
 import HoldfastTesting
+import RaftApply
 import RegionFailover
 import ReplayFormat
 import StoreTools
@@ -78,6 +79,7 @@ struct FixtureMaker {
         try await makeUnclean()
         for name in ["journal", "journal-marked"] { try await makeJournal(name) }
         try await makeRefused()
+        try await makePlug()
         try await makeLedgers()
     }
 
@@ -495,6 +497,24 @@ struct FixtureMaker {
             await controller.close()
             try keep(name, directory.appending(name))
         }
+    }
+
+    /// Makes the store of a plug with an application's writes, of which some could not be queued.
+    private func makePlug() async throws {
+        let path = directory.appending("plug")
+        let machine = try await FailoverStateMachine.open(at: path, cluster: [7], options: Self.options)
+        let plug = RaftPlug(machine, options: ReplicaOptions(name: "n1"), time: time)
+        let engine = try MemoryEngine()
+        try await engine.start(0, plug)
+        try await ReplicatedController(plug).configure(FailoverConfiguration(local: "us", regions: Self.regions))
+        await engine.end()
+        let oversized = NewWrite.put(Array(repeating: 1, count: OutstandingWrite.keySizeMax + 1), [])
+        try plug.apply(appending: [.put("a", "1"), .delete("b")], to: ["eu", "ue"], at: 1000, time: machine.time)
+        try plug.apply(appending: [.put("c", "2"), oversized], to: ["ap"], at: 1001, time: machine.time)
+        plug.apply([], at: 1005)
+        try plug.sync()
+        await plug.close()
+        try keep("plug", machine.store.path)
     }
 
     // MARK: Receivers' stores
