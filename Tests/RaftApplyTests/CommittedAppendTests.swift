@@ -118,6 +118,17 @@ import Testing
         #expect(try await cluster.end())
     }
 
+    @Test("an append is applied although no entry and no read follows it") func lastEntry() async throws {
+        let directory = try TemporaryDirectory()
+        let plug = try await Plugs.open(directory.appending("state"))
+        for index in 1...2 as ClosedRange<UInt64> {
+            try plug.apply(appending: puts(1...1), to: ["eu"], at: index, time: Timestamp(milliseconds: 1))
+            try await until { plug.durableIndex == index }
+        }
+        await plug.close()
+        withExtendedLifetime(directory) {}
+    }
+
     // MARK: Time and limits
 
     @Test("the times of entries, which need not have the log's order, do not decide which write is newer")

@@ -23,6 +23,8 @@ final class ApplyQueue: Sendable {
         /// Whether the entries must be applied now, instead of waiting for more.
         var isDue = false
         var hasTimer = false
+        /// The highest index for which a read has waited.
+        var awaited: UInt64 = 0
 
         /// Removes the next step; nil if there is none.
         mutating func next() -> Step? {
@@ -47,10 +49,7 @@ final class ApplyQueue: Sendable {
 
     /// The size of the backlog, in bytes, at which `put` blocks the engine to apply backpressure.
     static let bytesMax = 32 << 20
-    /// For how long, and up to which total size, entries that no caller waits for are collected into one transaction.
-    ///
-    /// A thread switch and a transaction cost far more than a write, and writes that share a frame compress better.
-    private static let lingerMilliseconds = 10
+    /// The total size at which entries stop waiting for more.
     private static let lingerBytesMax = 1 << 20
     /// The queue on which the entries are applied.
     let thread = DispatchQueue(label: "holdfast.plug")
@@ -67,8 +66,9 @@ final class ApplyQueue: Sendable {
 
     /// Adds an entry, blocking the calling thread while the queue is full.
     ///
-    /// An entry that `canWait` is applied together with those that follow it within a few milliseconds.
-    func put(_ entry: LogEntry, canWait: Bool = false) {
+    /// The entry waits for up to `lingerMilliseconds`, so that it is applied together with later ones. A thread switch
+    /// and a transaction cost far more than a write, and writes that share a frame compress better.
+    func put(_ entry: LogEntry, lingerMilliseconds: Int = 0) {
         while true {
             var startsTimer = false
             let isBlocked = state.withLock { state in
@@ -82,12 +82,13 @@ final class ApplyQueue: Sendable {
                 }
                 state.entries.append(entry)
                 state.bytes += entry.command.count
+                let canWait = lingerMilliseconds > 0 && entry.index > state.awaited
                 state.isDue = state.isDue || !canWait || state.bytes >= Self.lingerBytesMax
                 if !state.isDue { startsTimer = !exchange(&state.hasTimer, with: true) }
                 return false
             }
             if startsTimer {
-                thread.asyncAfter(deadline: .now() + .milliseconds(Self.lingerMilliseconds)) {
+                thread.asyncAfter(deadline: .now() + .milliseconds(lingerMilliseconds)) {
                     self.state.withLock { $0.hasTimer = false }
                     self.flush()
                 }
@@ -97,9 +98,12 @@ final class ApplyQueue: Sendable {
         }
     }
 
-    /// Ends the wait for more entries.
-    func flush() {
-        state.withLock { $0.isDue = !$0.entries.isEmpty }
+    /// Ends the wait for more entries; those through `index` will not wait when they arrive either.
+    func flush(through index: UInt64 = 0) {
+        state.withLock { state in
+            state.isDue = !state.entries.isEmpty
+            state.awaited = max(state.awaited, index)
+        }
         wake()
     }
 

@@ -112,7 +112,6 @@ final class PluggedEngine: ConsensusEngine {
         }
         let index = try await waitForIndex { $0.yield(.success(try await readIndex())) }
         if handed.last < index { Task { await forceCommit(connection) { self.handed.last < index } } }
-        handed.flush()
         return index
     }
 

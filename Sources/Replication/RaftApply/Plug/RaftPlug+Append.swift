@@ -75,6 +75,7 @@ extension RaftPlug {
             entry.command = append.encoded()
             try engine.appends.add(append, as: entry)
         }
-        engine.handed.put(entry, canWait: true)
+        // The leader's delay adds to that of each delivery. A follower is in no hurry, because a read ends its wait.
+        engine.handed.put(entry, lingerMilliseconds: replica.isLeading ? 10 : 100)
     }
 }

@@ -28,6 +28,7 @@ extension Replica {
         case .linearizable: index = try await engine.barrier()
         }
         if index > stateMachine.applied.index { try checkDisk() }
+        if case .callbacks(let engine) = source { engine.handed.flush(through: index) }
         guard await applied.wait(for: index) else {
             if let failure = stateMachine.failure { throw failure }
             try checkDisk()
