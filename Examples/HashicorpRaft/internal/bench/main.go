@@ -134,8 +134,8 @@ func measureIdle() {
 }
 
 func measureMemory() {
-	fmt.Println("Anonymous resident memory of each member in MiB, with 1,000 keys.")
-	fmt.Println("  backlog   leader follower follower")
+	fmt.Println("Anonymous resident memory of each member in MiB, with 1,000 keys. The C heap is in parentheses.")
+	fmt.Println("  backlog          leader        follower        follower")
 	withCluster(true, false, func(c *cluster.Cluster) {
 		step := scaled(10_000)
 		written := 0
@@ -146,7 +146,9 @@ func measureMemory() {
 			leader := c.Leader()
 			fmt.Printf("%9d", backlog)
 			for _, m := range append([]*cluster.Member{leader}, c.Others(leader)...) {
-				fmt.Printf(" %8.1f", anonymousMiB(c, m))
+				var heapBytes float64
+				c.Check(m.Do("GET", "/test/heap", "", &heapBytes))
+				fmt.Printf(" %8.1f (%4.1f)", anonymousMiB(c, m), heapBytes/(1<<20))
 			}
 			fmt.Println()
 		}

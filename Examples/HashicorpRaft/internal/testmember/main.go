@@ -47,6 +47,7 @@ func main() {
 	mux := http.NewServeMux()
 	mux.Handle("/", store.Handler())
 	mux.Handle("/test/load", loadHandler{store})
+	mux.HandleFunc("/test/heap", serveCHeap)
 	mux.HandleFunc("/test/cut", func(http.ResponseWriter, *http.Request) { network.cut.Store(true) })
 	mux.HandleFunc("/test/heal", func(http.ResponseWriter, *http.Request) { network.cut.Store(false) })
 	log.Fatal(http.ListenAndServe(*httpAddress, mux))
