@@ -10,7 +10,7 @@ internal import RaftApply
 public typealias CError = UnsafeMutablePointer<holdfast_error>
 public typealias CText = UnsafePointer<CChar>
 
-/// Never changed or released.
+/// A pointer is not `Sendable`, but all threads can share this one, because its text is never changed or released.
 nonisolated(unsafe) private let versionText = unsafe strdup(programVersion)
 
 @c @implementation public func holdfast_free(_ pointer: UnsafeMutableRawPointer?) { unsafe free(pointer) }

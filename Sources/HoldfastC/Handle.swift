@@ -36,6 +36,7 @@ final class Handle: Sendable {
     }
 
     func close() {
+        // Waiting here would deadlock. Returning would let the host free contexts that callbacks still use.
         guard !Callbacks.isInside else { fatalError("holdfast_close was called in a callback, for which it must wait") }
         if let member = enter(isLast: true) {
             member.close()

@@ -43,6 +43,7 @@ func newError(_ response: ControlMessage) -> CError {
 }
 
 private func allocate(_ size: Int) -> UnsafeMutableRawPointer {
+    // An error would need memory too, and NULL means success. Swift also ends the process if an allocation fails.
     guard let block = unsafe malloc(size) else { fatalError("there is no memory for a result of \(size) bytes") }
     return unsafe block
 }

@@ -3,7 +3,7 @@ import RaftApply
 
 /// An application that keeps its own map in the plugs' log, and whose entries queue each change for other regions.
 ///
-/// After each round, every region that is not marked must have the application's map.
+/// After each round, every region without a resync mark must have the same keys and values as the application.
 final class KeyValueStore: @unchecked Sendable {
     /// One of the application's own entries.
     struct Change {

@@ -98,7 +98,7 @@ final class ApplyQueue: Sendable {
         }
     }
 
-    /// Ends the wait for more entries; those through `index` will not wait when they arrive either.
+    /// Makes the queued entries due now; later entries up to `index` are due as soon as they arrive.
     func flush(through index: UInt64 = 0) {
         state.withLock { state in
             state.isDue = !state.entries.isEmpty

@@ -74,7 +74,7 @@ final class PendingAppends: Sendable {
         }
     }
 
-    /// Ends the appends that `published` includes, and logs those that could not be queued.
+    /// Removes the applied appends from the pending ones, and logs the writes that could not be queued.
     func applied(_ published: ReplicaHolder.Published, after before: ReplicaHolder.Published) {
         state.withLock { $0.remove(through: published.applied.lastCommandIndex) }
         guard published.unqueued != before.unqueued else { return }
