@@ -44,7 +44,7 @@ final class ControlListener: Sendable {
     /// Recreates the socket after its file was deleted; a failure is ignored, because the server calls this
     /// periodically.
     func restore(for store: ReplayStore) {
-        let data = store.path + "/" + DataFile.name
+        let data = store.files.path
         bound.withLock { bound in
             // If the data file is gone too, the whole directory is being deleted, so do not recreate the socket.
             guard bound != nil, FileSystem.exists(data), let new = try? Self.bind(path, beside: data) else { return }

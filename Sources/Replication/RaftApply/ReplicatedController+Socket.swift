@@ -14,7 +14,7 @@ extension ReplicatedController {
     public func listen(promoted: @escaping @Sendable (Promotion) -> Void = { _ in }) async {
         var queues = ReplicatedQueues(self)
         queues.promoted = promoted
-        let (directory, data) = (replica.stateMachine.path, queues.store.path + "/" + DataFile.name)
+        let (directory, data) = (replica.stateMachine.directory.path, queues.store.files.path)
         let server = ControlServer.start(in: directory, beside: data, replica.options.logger) { [queues] in queues }
         guard let server else { return }
         while (try? await Task.sleep(for: .seconds(3600))) != nil {}

@@ -56,7 +56,7 @@ extension ReplayStore {
             isReplica: cluster != nil
         )
         if case .existing = opening {
-            try core.load()
+            try core.load(from: path)
             FaultPoint.reach(.storeLoad)
             guard core.superblock.readCompatibleFeatures & ~Superblock.knownReadCompatibleFeatures == 0 else {
                 throw HoldfastError(

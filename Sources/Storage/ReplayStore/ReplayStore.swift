@@ -13,7 +13,9 @@ package import Zstd
 /// Write transactions are serialised and batched by ``GroupCommit``. Reads run concurrently with them, each on a
 /// consistent snapshot that consists of an LMDB read transaction and the memtable of changes since that checkpoint.
 package final class ReplayStore: Sendable {
-    /// The store's directory.
+    /// The store's directory as the caller named it, for messages.
+    ///
+    /// It may be relative to an earlier working directory, so use ``files`` to reach a file.
     package let path: String
     /// The store's identity.
     package let storeID: StoreID

@@ -9,7 +9,7 @@ package import ReplayStore
 extension Replica {
     /// The space on this replica's disk; nil if its file system does not report any.
     func space(liveBytes: UInt64) -> ReplicaSpace? {
-        guard let disk = try? FileSystem.space(at: stateMachine.path), disk.total > 0 else { return nil }
+        guard let disk = try? FileSystem.space(at: stateMachine.directory.path), disk.total > 0 else { return nil }
         var space = ReplicaSpace(
             free: disk.free,
             total: disk.total,

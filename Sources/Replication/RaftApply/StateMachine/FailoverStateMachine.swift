@@ -32,7 +32,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
 
     private init(_ directory: ReplicaDirectory, _ cluster: [UInt8], _ options: StoreOptions, _ opened: Opened) {
         self.directory = directory
-        path = directory.path
+        path = directory.givenPath
         self.cluster = cluster
         self.options = options
         self.opened = Lock(opened)
@@ -343,7 +343,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
     ///
     /// The caller must remove the directory. After a crash, the replica removes it at its next start.
     package func makeScratchDirectory() throws(HoldfastError) -> ScratchDirectory {
-        try system { () throws(SystemError) in try ScratchDirectory(in: path) }
+        try system { () throws(SystemError) in try ScratchDirectory(in: directory.path) }
     }
 
     /// Replaces the store with a copy that has no free pages; no entries may be applied during the call.

@@ -7,7 +7,10 @@ internal import ReplayStore
 /// A new store is completed first, and is then activated by replacing `CURRENT` with an atomic rename. `CURRENT`
 /// therefore never names a partly written store.
 struct ReplicaDirectory: Sendable {
+    /// The absolute path, which stays valid if the process changes its working directory.
     let path: String
+    /// The path as the caller named it.
+    let givenPath: String
 
     static let pointer = "CURRENT"
     private static let nextPointer = pointer + ".new"
@@ -23,13 +26,14 @@ struct ReplicaDirectory: Sendable {
 
     /// Opens the directory, or creates it.
     init(_ path: String) throws(HoldfastError) {
-        self.path = path
         if !FileSystem.exists(path) {
             try system { () throws(SystemError) in
                 try FileSystem.makeDirectory(path)
                 try FileSystem.syncName(of: path)
             }
         }
+        self.path = FileSystem.realPath(path)
+        givenPath = path
         let names = try system { () throws(SystemError) in try FileSystem.names(in: path) }
         guard names.contains(Self.pointer) || !names.contains("data.mdb") else {
             throw HoldfastError(

@@ -38,8 +38,12 @@ extension Route {
             let store = try await api.backend.store()
             return try await api.bulkReads.with {
                 var excerpt = try await store.read { (view) throws(HoldfastError) in try view.excerpt(wanted) }
-                excerpt.fileBytes = try File.openAnnounced(store.path + "/" + DataFile.name).size()
-                return .json(.object(excerpt.members.all + [("openedBy", try DirectoryLock.user(of: store.path).json)]))
+                excerpt.fileBytes = try File.openAnnounced(store.files.path).size()
+                return .json(
+                    .object(
+                        excerpt.members.all + [("openedBy", try DirectoryLock.user(of: store.files.directory).json)]
+                    )
+                )
             }
         },
         .post(

@@ -101,7 +101,7 @@ package final class StoreCore {
         self.isReplicated = isReplica
         self.catalog = Lock(StoreCatalog(store: superblock.store))
         self.stored = TransactionRows(lmdb: try ReplayStore.beginRead(environment), databases: [:])
-        let directory = FileSystem.parent(of: dataFile.path)
+        let directory = FileSystem.realPath(FileSystem.parent(of: dataFile.path))
         self.journal = StoreJournal(in: directory, isReplica: isReplica, options: options)
         self.copies = CopyWatch(directory, environment)
         let pageSize = try engine { () throws(LMDBError) in try environment.pageSize() }
@@ -272,13 +272,13 @@ package final class StoreCore {
     /// Records that a crash left in the journal are replayed into the memtable, and the next checkpoint writes them to
     /// the data file. Throws if the store's rows are older than its queues or its history, which indicates a lost
     /// write.
-    func load() throws(HoldfastError) {
+    func load(from directory: String) throws(HoldfastError) {
         let (databases, unknown) = try openDatabases()
         try engine { () throws(LMDBError) in try stored.renew(databases) }
         // Replay the journal before reading any other row, because it may replace a row that is damaged on disk.
         var view = try StoreView.open(rows, unknown)
         if let note = view.superblock.journal, note.id != nil {
-            (memtable, journal.last) = try JournalRecords.memtable(note, in: journal.directory, besideWriter: false)
+            (memtable, journal.last) = try JournalRecords.memtable(note, in: directory, besideWriter: false)
             view = try StoreView.open(rows, unknown)
         }
         try view.verifyRowsAreNewest()

@@ -14,7 +14,7 @@ internal import ReplayFormat
 /// transactions bypass the journal and are committed by a checkpoint, as are all transactions while there is no
 /// journal.
 struct StoreJournal: ~Copyable {
-    let directory: String
+    private let directory: String
     private let limits: Journal.Limits
     private let logger: Logger
     private var journal: Journal?
