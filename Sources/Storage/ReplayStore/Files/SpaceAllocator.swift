@@ -5,9 +5,11 @@ internal import Platform
 
 /// Preallocates disk space for the data file, and keeps a separate reserve for acknowledgements.
 ///
-/// LMDB is copy-on-write, so even a deletion needs disk space. The reserve is held in a separate file, `reserve`. On a
-/// full disk it is released before a transaction that frees space, and it must be refilled before the next append is
-/// accepted. Appends therefore cannot consume the space that is needed to drain the queues.
+/// LMDB is copy-on-write, so even a deletion needs disk space. The reserve is held in a separate file, `reserve`. Space
+/// that is released on a full disk can go to another program, so a commit first tries the data file's free pages, and
+/// gets a part of the reserve only if it frees space and does not fit otherwise. An append is accepted only if the
+/// reserve has been refilled, or if free pages make up for it. Appends therefore cannot consume the space that is
+/// needed to drain the queues.
 ///
 /// Before LMDB writes, the data file is also extended to the greatest length that the transaction can need. LMDB does
 /// not write pages that a transaction allocates and frees again, so the file could otherwise end before its last page
@@ -68,6 +70,11 @@ final class SpaceAllocator {
     /// The smallest preallocation step: 1 MiB.
     private static let aheadMin: Int64 = 1 << 20
 
+    /// The number of parts in which the reserve is spent.
+    private static let reserveParts: Int64 = 8
+    /// The space that a store keeps for ordinary traffic if other programs fill the disk: 4 MiB.
+    private static let workingBytes: Int64 = 4 << 20
+
     /// The errors for a full disk, a full quota, and the limit on the size of files.
     private static let outOfSpace: Set<CInt> = [ENOSPC, EDQUOT, EFBIG]
 
@@ -106,6 +113,7 @@ final class SpaceAllocator {
         if let full = beyondLimits(used + wanted + reserveWanted, wanted) { return .none(full) }
         if reserve < reserveWanted, !takeReserve(reserveWanted), reserve < reserveWanted / 2 {
             guard !isInUse else { return .tight }
+            if fitsInFreePages(wanted + reserveWanted - reserve, used: used) { return .tight }
             // The reserve may have been spent on preallocating the data file when the disk was full. Release the
             // preallocated space, so that the reserve can be refilled.
             _ = giveBackAhead(used)
@@ -117,17 +125,22 @@ final class SpaceAllocator {
         let ahead = min(max(used / 4, Self.aheadMin), Self.aheadMax)
         if extend(to: used + wanted + ahead) || extend(to: used + wanted) { return .reserved }
         guard !isInUse else { return .tight }
-        let free = freeInside()
-        guard free >= wanted else { return .none(full("\(wanted) bytes are needed, and the file has \(free) free")) }
-        try? file.truncate(to: max((try? file.size()) ?? 0, used + wanted))
-        return .tight
+        if fitsInFreePages(wanted, used: used) { return .tight }
+        return .none(full("\(wanted) bytes are needed, and the file has \(freeInside()) free"))
+    }
+
+    /// Returns whether the free pages add up to `bytes`, and if so, prepares the file for a commit that relies on them.
+    private func fitsInFreePages(_ bytes: Int64, used: Int64) -> Bool {
+        guard freeInside() >= bytes else { return false }
+        lengthen(to: used + bytes)
+        return true
     }
 
     /// Estimates the disk space for `bytes` of uncheckpointed changes: twice their size, as pages are at least half
     /// full.
     private static func diskBytes(ofPending bytes: Int) -> Int64 { 2 * Int64(bytes) }
 
-    /// Reserves space for a transaction that only removes data, using the acknowledgement reserve if the disk is full.
+    /// Reserves space for a transaction that only removes data, which also runs if the disk has none.
     ///
     /// - Returns: False if the caller must first wait for the background checkpoint.
     @discardableResult func makeRoomToRemove(pending: Int = 0) -> Bool {
@@ -142,10 +155,20 @@ final class SpaceAllocator {
         let limit = System.fileSizeMax
         if extend(to: min(end + Self.aheadMin, limit)) || extend(to: min(end, limit)) { return true }
         guard !isInUse else { return false }
-        trimReserve(to: 0)
-        if extend(to: min(end, limit)) { return true }
-        let size = (try? file.size()) ?? 0
-        try? file.truncate(to: max(size, min(end, limit)))
+        lengthen(to: min(end, limit))
+        return true
+    }
+
+    /// Gives a part of the reserve to the data file, after a commit that frees space did not fit.
+    ///
+    /// - Returns: False if nothing is left of the reserve.
+    func spendReserve() -> Bool {
+        let before = reserve
+        trimReserve(to: max(0, reserve - reserveWanted(used) / Self.reserveParts))
+        guard reserve < before else { return false }
+        // A copy-on-write file system also needs the space to overwrite pages, so it is not tied to the file's end.
+        guard !FileSystem.copiesOnWrite(at: place.directory) else { return true }
+        _ = System.holdingBackFileSizeSignal { extend(to: max(reservedEnd, used) + before - reserve) }
         return true
     }
 
@@ -175,7 +198,12 @@ final class SpaceAllocator {
         guard hasLeft || !place.lockHasLeft else { return }
         let used = used
         let wanted = reserveWanted(used)
-        guard giveBackAhead(used), !hasLeft else { return }
+        // On a full disk, another program would take the space, and the store could accept nothing after its restart.
+        let isDiskFull = (try? FileSystem.freeBytes(at: place.directory)) ?? .max < Self.aheadMin
+        let keepsRoom = isDiskFull && reserve >= wanted / 2
+        guard giveBackAhead(keepsRoom ? min(max(reservedEnd, used), used + Self.workingBytes) : used), !hasLeft else {
+            return
+        }
         // The target size of the reserve depends on the size of the data file, so it can have shrunk after a
         // compaction.
         if reserve > wanted { trimReserve(to: wanted) }
@@ -191,11 +219,22 @@ final class SpaceAllocator {
 
     // MARK: The disk
 
+    /// Makes the file at least `end` bytes long, without allocating disk space.
+    private func lengthen(to end: Int64) {
+        if let size = try? file.size(), size < end { try? file.truncate(to: end) }
+    }
+
     private func extend(to end: Int64) -> Bool {
         do throws(SystemError) {
             try file.allocate(from: reservedEnd, to: end, keepingSize: false)
         } catch {
-            if Self.outOfSpace.contains(error.number) { return false }
+            if Self.outOfSpace.contains(error.number) {
+                // XFS requires free space even for a range that is allocated already, so leave that range out.
+                let allocated = min((try? file.allocatedBytes()) ?? 0, (try? file.size()) ?? 0)
+                guard reservedEnd == 0, allocated > 0 else { return false }
+                reservedEnd = allocated
+                return end <= reservedEnd || extend(to: end)
+            }
             guard !isInUse else { return false }
             // The file system has no fallocate, so rely on the free space that it reports.
             let free = (try? FileSystem.freeBytes(at: place.path)) ?? 0
@@ -207,10 +246,10 @@ final class SpaceAllocator {
         return true
     }
 
-    private func giveBackAhead(_ used: Int64) -> Bool {
-        reservedEnd = used
+    private func giveBackAhead(_ end: Int64) -> Bool {
+        reservedEnd = end
         defer { FaultPoint.reach(.spaceGiveBack) }
-        return (try? file.truncate(to: used)) != nil
+        return (try? file.truncate(to: end)) != nil
     }
 
     private func takeReserve(_ bytes: Int64) -> Bool {

@@ -52,7 +52,7 @@ extension StoreCore {
             // The finished checkpoint has freed journal records, so try the journal again.
             if !inDataFile, try record(onlyRemoves: onlyRemoves) { return }
         }
-        try checkpoint(keepsJournal: !journal.isInTheWay)
+        try checkpoint(keepsJournal: !journal.isInTheWay, maySpendReserve: onlyRemoves)
     }
 
     /// Writes the running transaction to the journal; false if it needs a checkpoint instead.
@@ -107,7 +107,7 @@ extension StoreCore {
     /// Writes a checkpoint synchronously, which also commits the current transaction.
     ///
     /// If `keepsJournal` is false, the journal is removed, and on return the data file alone is the complete store.
-    func checkpoint(keepsJournal: Bool) throws(PersistFailure) {
+    func checkpoint(keepsJournal: Bool, maySpendReserve: Bool = true) throws(PersistFailure) {
         try finishCheckpoint(waits: true)
         let hasNewJournal = !copies.isCopying() && keepsJournal && !isReplicated && journal.makeWhereDue()
         if hasNewJournal {
@@ -116,7 +116,7 @@ extension StoreCore {
         }
         do throws(PersistFailure) {
             noteJournal(keepsJournal ? journal.id : nil)
-            try writeCheckpoint()
+            try writeCheckpoint(maySpendReserve: maySpendReserve)
         } catch {
             // Keep the new journal files if the commit may be on disk: its superblock would refer to the journal, so
             // recovery would need them.
@@ -130,7 +130,7 @@ extension StoreCore {
             // page is damaged later, the older one must not refer to deleted files.
             noteJournal(nil)
             do throws(PersistFailure) {
-                try writeCheckpoint()
+                try writeCheckpoint(maySpendReserve: maySpendReserve)
             } catch {
                 // The transaction is already durable, so ignore a failure such as a full disk. The next checkpoint
                 // overwrites the older meta page.
@@ -193,16 +193,18 @@ extension StoreCore {
         }
     }
 
-    private func writeCheckpoint() throws(PersistFailure) {
+    private func writeCheckpoint(maySpendReserve: Bool) throws(PersistFailure) {
         let last = stored.number
         do throws(Checkpoint.Failure) {
             let databases = try Checkpoint.write(memtable, after: last, stored.databases, environment)
             do throws(LMDBError) { try stored.renew(databases) } catch { throw .commit(error) }
         } catch {
             let failure = failure(error, after: last)
-            // If the disk is full, release the pages that are pinned for an external copy of the store, and retry.
-            guard failure.error.code == .full, copies.giveWay() else { throw failure }
-            return try writeCheckpoint()
+            // On a full disk, retry with the pages that are pinned for an external copy, and then with the reserve.
+            guard failure.error.code == .full,
+                copies.giveWay() || maySpendReserve && failure.error.isDiskFull && space.spendReserve()
+            else { throw failure }
+            return try writeCheckpoint(maySpendReserve: maySpendReserve)
         }
         completeCheckpoint()
     }
