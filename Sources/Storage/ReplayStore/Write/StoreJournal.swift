@@ -17,6 +17,7 @@ struct StoreJournal: ~Copyable {
     private let directory: String
     private let limits: Journal.Limits
     private let logger: Logger
+    private let failures = LogThrottle()
     private var journal: Journal?
     /// How many small transactions still go to the data file before a journal is created; nil if none will be created.
     private var transactionsLeft: Int?
@@ -141,8 +142,11 @@ struct StoreJournal: ~Copyable {
             return true
         } catch {
             // Without a journal, every transaction is a checkpoint.
-            logger.notice("The store goes on without a journal", metadata: ["holdfast.error": "\(error)"])
-            transactionsLeft = nil
+            if failures.admit() != nil {
+                logger.notice("The store goes on without a journal", metadata: ["holdfast.error": "\(error)"])
+            }
+            // The cause can be temporary, such as a full disk or too many open files.
+            transactionsLeft = Self.transactionsBeforeRetry
             return false
         }
     }
@@ -167,10 +171,10 @@ struct StoreJournal: ~Copyable {
     /// A new journal is created after another 1,000 small transactions.
     mutating func makeWay() {
         isInTheWay = id != nil
-        if transactionsLeft != nil { transactionsLeft = Self.transactionsAfterFullDisk }
+        if transactionsLeft != nil { transactionsLeft = Self.transactionsBeforeRetry }
     }
 
-    private static let transactionsAfterFullDisk = 1000
+    private static let transactionsBeforeRetry = 1000
 
     /// Removes the journal's files; all their records must already be durable in the data file.
     mutating func remove() {
