@@ -123,8 +123,8 @@ extension HoldfastError {
         switch code {
         case .full where systemCall != nil:
             error.message =
-                "There is no room for the ledger to grow. Nothing was stored. Free space on the disk, and apply the "
-                + "same writes again."
+                "There is no room for the ledger to grow in \(FileSystem.location(of: path)). Nothing was stored. "
+                + "Free space on the disk, and apply the same writes again."
         case .damaged where systemCall != nil:
             error.message = "The ledger's file is damaged. Nothing was changed. " + Self.ledgerAdvice
         default: break

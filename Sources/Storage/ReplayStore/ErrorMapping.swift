@@ -63,6 +63,20 @@ extension HoldfastError {
         return error
     }
 
+    /// The error for a full disk of this machine; `details` says what happened, what is on disk and what to do.
+    package static func diskFull(in directory: String?, _ details: ErrorText) -> Self {
+        let place = directory.map { "in " + FileSystem.location(of: $0) } ?? "on the machine \(System.hostName)"
+        return .full(nil, limit: .disk, "The disk is full \(place). \(details)")
+    }
+
+    /// Rewords the error for a full disk in the directory `path`, and returns any other error unchanged.
+    package func whereFull(_ path: String, _ details: ErrorText) -> Self {
+        guard isDiskFull else { return self }
+        var explained = Self.diskFull(in: path, details).at(path)
+        explained.systemCall = systemCall
+        return explained
+    }
+
     /// Converts an error of the failover state machine, keeping its message and details.
     package init(_ error: FailoverError) {
         let code: Code =
@@ -159,8 +173,9 @@ extension HoldfastError {
             reason = .readOnly
         case 2, 20: self.init(code: .notFound, message: "There is no such file or directory.")
         case 28, 122:
-            self.init(code: .full, message: "The disk is full. Free space on it, or deliver the queued writes.")
-            limit = .disk
+            // LMDB's errors have no path. Their callers know the directory, and add it with `whereFull`.
+            let directory = FileSystem.isDirectory(error.path) ? error.path : FileSystem.parent(of: error.path)
+            self = .diskFull(in: error.path.isEmpty ? nil : directory, "Free space there, and try again.")
         case 27:
             self.init(
                 code: .full,

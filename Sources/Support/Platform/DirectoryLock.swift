@@ -174,8 +174,7 @@ package final class DirectoryLock: Sendable {
         let fields = afterName.split(separator: UInt8(ascii: " "), maxSplits: 20)
         let start = fields.count > 19 ? String(decoding: fields[19], as: UTF8.self) : "unknown"
         let boot = firstLine("/proc/sys/kernel/random/boot_id")
-        let host = firstLine("/proc/sys/kernel/hostname")
-        return "pid \(getpid()), start \(start), boot \(boot), host \(host)\n"
+        return "pid \(getpid()), start \(start), boot \(boot), host \(System.hostName)\n"
     }
 
     private static func firstLine(_ path: String) -> String {

@@ -165,6 +165,11 @@ package enum FileSystem {
         return FileIdentity(device: UInt64(status.st_dev), inode: UInt64(status.st_ino)) != identity
     }
 
+    /// Names a directory and this machine, for a message that may be read on another one.
+    package static func location(of directory: String) -> String {
+        "'\(realPath(directory))' on the machine \(System.hostName)"
+    }
+
     /// The free space in bytes for ordinary users on the file system of `path`.
     package static func freeBytes(at path: String) throws(SystemError) -> UInt64 { try space(at: path).free }
 

@@ -57,6 +57,13 @@ package enum System {
     /// The number of processors that are online.
     package static var processors: Int { max(1, sysconf(CInt(_SC_NPROCESSORS_ONLN))) }
 
+    /// The name of this machine, or of its container.
+    package static var hostName: String {
+        var name = [CChar](repeating: 0, count: 256)
+        guard unsafe gethostname(&name, name.count) == 0 else { return "unknown" }
+        return String(decoding: name.prefix { $0 != 0 }.map { UInt8(bitPattern: $0) }, as: UTF8.self)
+    }
+
     /// The size of a memory page in bytes, which is also LMDB's page size.
     package static var pageSize: Int { Int(sysconf(CInt(_SC_PAGESIZE))) }
 

@@ -17,6 +17,7 @@ extension Replica {
             queueBytes: stateMachine.queueBytes
         )
         space.isWaiting = isWaitingForSpace
+        space.location = stateMachine.directory.location
         return space
     }
 
@@ -81,7 +82,8 @@ extension Replica {
             nil,
             limit: .disk,
             "A copy of the store needs \(live >> 20) MiB, and the disk of replica '\(options.name)' has only "
-                + "\(space.freeBytes >> 20) MiB free. Nothing was written. Free space on it, or deliver the queued writes."
+                + "\(space.freeBytes >> 20) MiB free in \(stateMachine.directory.location). Nothing was written. "
+                + "Free space there, or deliver the queued writes."
         )
     }
 
@@ -118,7 +120,7 @@ extension Replica {
             nil,
             limit: .disk,
             "The disk of replica '\(options.name)' is full, so it applies nothing after index \(stateMachine.applied.index). "
-                + "Nothing was proposed. Ask another replica, and free space on this one."
+                + "Nothing was proposed. Ask another replica, and free space in \(stateMachine.directory.location)."
         )
     }
 

@@ -16,6 +16,8 @@ public struct ReplicaSpace: Sendable, Hashable, Codable {
     public var queueBytesMax: UInt64
     /// Whether the disk has filled up despite the reserve, so that the replica applies nothing until space is freed.
     public var isWaiting = false
+    /// The replica's directory and machine, for messages; nil if its release does not report them.
+    package var location: String?
 
     /// Other releases read and write this JSON, so a key never changes, and a new property must be optional.
     private enum CodingKeys: String, CodingKey {
@@ -24,6 +26,7 @@ public struct ReplicaSpace: Sendable, Hashable, Codable {
         case reserveBytes = "reserveBytes"
         case queueBytesMax = "queueBytesMax"
         case isWaiting = "isWaiting"
+        case location = "location"
     }
 
     /// The worst-case space amplification of a queued byte: two bytes in half-full pages, and one in a snapshot.
@@ -103,8 +106,8 @@ struct SpaceAdmission: Sendable {
 
     private static func full(_ member: String, _ space: ReplicaSpace, _ purpose: Purpose) -> HoldfastError {
         let state =
-            "\(space.freeBytes >> 20) MiB are free, and \(space.reserveBytes >> 20) MiB are reserved for a snapshot "
-            + "and for acknowledgements"
+            "\(space.freeBytes >> 20) MiB are free\(space.location.map { " in " + $0 } ?? ""), and "
+            + "\(space.reserveBytes >> 20) MiB are reserved for a snapshot and for acknowledgements"
         guard purpose == .append else {
             return .full(
                 nil,

@@ -11,6 +11,8 @@ struct ReplicaDirectory: Sendable {
     let path: String
     /// The path as the caller named it.
     let givenPath: String
+    /// The directory and the machine, for messages about disk space.
+    let location: String
 
     static let pointer = "CURRENT"
     private static let nextPointer = pointer + ".new"
@@ -34,6 +36,7 @@ struct ReplicaDirectory: Sendable {
         }
         self.path = FileSystem.realPath(path)
         givenPath = path
+        location = FileSystem.location(of: path)
         let names = try system { () throws(SystemError) in try FileSystem.names(in: path) }
         guard names.contains(Self.pointer) || !names.contains("data.mdb") else {
             throw HoldfastError(

@@ -57,7 +57,16 @@ extension Route {
             let scratch = try await api.backend.makeRoomForCopy()
             defer { scratch.remove() }
             let now = Timestamp(milliseconds: System.wallMilliseconds)
-            try await api.backend.requireTarget().store.writeSnapshot(to: scratch.path + "/backup", as: .backup(now))
+            let store = try api.backend.requireTarget().store
+            do throws(HoldfastError) {
+                try await store.writeSnapshot(to: scratch.path + "/backup", as: .backup(now))
+            } catch {
+                throw error.whereFull(
+                    FileSystem.parent(of: scratch.path),
+                    "The node has no room for its temporary copy of the store, so no backup was made. Free space "
+                        + "there, or run 'holdfast backup' on that machine with the store's directory."
+                )
+            }
             return try .file(at: scratch.path + "/backup/" + DataFile.name)
         },
     ]

@@ -118,7 +118,7 @@ final class SpaceAllocator {
             // preallocated space, so that the reserve can be refilled.
             _ = giveBackAhead(used)
             guard takeReserve(reserveWanted) || takeReserve(reserveWanted / 2) else {
-                return .none(full("the remaining space is reserved for acknowledgements"))
+                return .none(full("The remaining space is reserved for acknowledgements"))
             }
         }
         guard used + wanted > reservedEnd else { return .reserved }
@@ -126,7 +126,7 @@ final class SpaceAllocator {
         if extend(to: used + wanted + ahead) || extend(to: used + wanted) { return .reserved }
         guard !isInUse else { return .tight }
         if fitsInFreePages(wanted, used: used) { return .tight }
-        return .none(full("\(wanted) bytes are needed, and the file has \(freeInside()) free"))
+        return .none(full("The call needs \(wanted) bytes, and the data file has \(freeInside()) free"))
     }
 
     /// Returns whether the free pages add up to `bytes`, and if so, prepares the file for a commit that relies on them.
@@ -185,7 +185,7 @@ final class SpaceAllocator {
         if error.status == EFBIG { return fileSize("Nothing of the call was committed.") }
         guard Self.outOfSpace.contains(error.status) else { return nil }
         return full(
-            "a write to the data file did not fit",
+            "A write to the data file did not fit",
             advice: " If the disk has free space, check its quotas and the kernel log ('dmesg')."
         )
     }
@@ -295,12 +295,10 @@ final class SpaceAllocator {
     // MARK: Refusals
 
     private func full(_ why: String, advice: String = "") -> HoldfastError {
-        .full(
-            nil,
-            limit: .disk,
-            "The disk is full: \(why). \(ErrorText.nothingQueued). Free space on the disk, or deliver the queued "
-                + "writes and then compact the store. \(reserveBytesMin >> 10) KiB are reserved so that "
-                + "acknowledgements can still be written.\(advice)"
+        .diskFull(
+            in: place.directory,
+            "\(why). \(ErrorText.nothingQueued). Free space there, or deliver the queued writes: "
+                + "\(reserveBytesMin >> 10) KiB are reserved so that acknowledgements can still be written.\(advice)"
         )
     }
 
@@ -309,7 +307,8 @@ final class SpaceAllocator {
         .full(
             nil,
             limit: .fileSize,
-            "The data file would grow beyond \(System.fileSizeMax) bytes, the process's limit on the size of files. "
+            "The data file in \(FileSystem.location(of: place.directory)) would grow beyond "
+                + "\(System.fileSizeMax) bytes, the process's limit on the size of files. "
                 + state + " Raise the limit ('ulimit -f')\(otherwise.map { ",\($0)" } ?? ".")"
         )
     }

@@ -136,7 +136,7 @@ package final class StoreBuilder {
     private static func explained(_ error: HoldfastError, _ path: String) -> HoldfastError {
         error.at(path).whereFull(
             path,
-            "The disk is full: the new store does not fit. The incomplete store has been removed. Free space, or "
+            "The new store does not fit. The incomplete store has been removed. Free space, or "
                 + "choose another disk."
         )
     }

@@ -70,7 +70,7 @@ package enum StoreCompact {
     private static func explained(_ error: HoldfastError, _ path: String) -> HoldfastError {
         error.whereFull(
             path,
-            "The disk is full: there is no space for the copy. The store was not changed, and the incomplete copy was "
+            "There is no space for the copy. The store was not changed, and the incomplete copy was "
                 + "removed. Free space, or copy to another disk with --to."
         )
     }

@@ -184,15 +184,4 @@ final class StoreDestination {
 extension HoldfastError {
     static func damaged(_ message: String) -> Self { Self(code: .damaged, message: message) }
     static func alreadyExists(_ message: String) -> Self { Self(code: .alreadyExists, message: message) }
-
-    /// Rewords the error for a full disk, and returns any other error unchanged.
-    ///
-    /// `message`: The text of the new error, which says what happened and what is on disk.
-    func whereFull(_ path: String, _ message: String) -> HoldfastError {
-        guard isDiskFull else { return self }
-        var explained = HoldfastError(code: .full, message: message).at(path)
-        explained.limit = .disk
-        explained.systemCall = systemCall
-        return explained
-    }
 }

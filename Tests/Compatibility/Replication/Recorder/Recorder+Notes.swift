@@ -62,6 +62,9 @@ extension Recorder {
         )
         report.version = 5
         report.space = ReplicaSpace(free: 6000, total: 8000, liveBytes: 100, queueBytes: 50)
+        #if !RELEASE_1_1_0 && !RELEASE_1_2_0
+        report.space?.location = "'/var/lib/holdfast/replica' on the machine r1"
+        #endif
         report.health = health
         return report
     }
