@@ -106,6 +106,7 @@ package enum StoreCompact {
         do throws(HoldfastError) {
             let reader = try StoreReader.open(path, isLocked: true)
             try reader.checkNoBackup()
+            try releaseReserveIfNeeded(reader)
             report = try write(reader, path, DataFile.compactName, rewriting)
         } catch {
             let failure = explained(error, path)
@@ -125,6 +126,18 @@ package enum StoreCompact {
         FaultPoint.reach(.compactRemove)
         held.noteClosed()
         return report
+    }
+
+    /// Deletes the file `reserve` if the disk is full and the queues fit in its space; the next writer recreates it.
+    private static func releaseReserveIfNeeded(_ reader: StoreReader) throws(HoldfastError) {
+        let reserve = reader.path + "/" + DataFile.reserveName
+        guard let diskBytes = try? FileSystem.freeBytes(at: reader.path),
+            let reserveBytes = try? FileSystem.size(of: reserve), diskBytes < reserveBytes
+        else { return }
+        let queueBytes = try reader.withSnapshot { (view) throws(HoldfastError) in
+            try view.regionRows().reduce(0) { $0 &+ $1.1.storedBytes }
+        }
+        if queueBytes < reserveBytes / 2 { try? FileSystem.remove(reserve) }
     }
 
     /// `backupTime`: Called once the copy is verified; a result other than nil turns the copy into a backup.
