@@ -46,7 +46,10 @@ class ReplicaDiskTest(ProgramTest):
         receiver = self.receiver()
         receiver.status = 503
         region = ["--region", f"eu={receiver.url}"]
-        nodes = [self.replica(*region, name=name, wrapper=self.small_disk(name)) for name in ["r1", "r2", "r3"]]
+        soon = ["env", "HOLDFAST_COMPACTION=100"]
+        nodes = [
+            self.replica(*region, name=name, wrapper=[*soon, *self.small_disk(name)]) for name in ["r1", "r2", "r3"]
+        ]
         nodes[0].post("/configure", DEPLOYMENT)
         acknowledged = []
         for number in itertools.count():

@@ -5,7 +5,7 @@ private import Logging
 internal import Platform
 package import RegionFailover
 package import ReplayFormat
-private import Synchronization
+internal import Synchronization
 package import Zstd
 
 /// Durable replay queues, one for each region, in one LMDB environment.
@@ -25,7 +25,10 @@ package final class ReplayStore: Sendable {
     let groupCommit: GroupCommit
     package let codec: FrameCodec
     private let processID = System.processID
+    /// Each read begins under this lock, so a compaction holds it to keep new reads waiting.
     let opened: Lock<Opened?>
+    /// The number of reads that have begun and not ended.
+    let activeReads = Atomic(0)
     let catalog: Lock<StoreCatalog>
     /// Wakes tasks when queues have changed.
     package var signal: QueueSignal { groupCommit.signal }
@@ -43,6 +46,9 @@ package final class ReplayStore: Sendable {
     package var epoch: UInt64 { catalog.withLock { $0.epoch } }
     /// The concurrent dispatch queue on which all reads run; `close` waits for them with a barrier.
     let readers = DispatchQueue(label: "holdfast.read", attributes: .concurrent)
+
+    /// The task that compacts the store when that is due.
+    private let compactor = Lock<Task<Void, Never>?>(nil)
 
     /// The resources that reads need, which are released when the store closes.
     struct Opened: Sendable {
@@ -68,9 +74,13 @@ package final class ReplayStore: Sendable {
             ends: core.queues.values.reduce(into: [:]) { $0[$1.row.number] = $1.row.nextPosition &- 1 }
         )
         self.opened = Lock(opened)
+        compactor.withLock { $0 = startCompactor() }
     }
 
-    deinit { groupCommit.abandon() }
+    deinit {
+        if processID == System.processID { compactor.withLock { $0 }?.cancel() }
+        groupCommit.abandon()
+    }
 
     // MARK: Opening
 
@@ -232,6 +242,7 @@ package final class ReplayStore: Sendable {
     package func close() async {
         // A forked child has no writer thread, and owns nothing that it could close.
         guard processID == System.processID else { return }
+        compactor.withLock { $0 }?.cancel()
         await groupCommit.close()
         // Running reads hold the environment, so wait for them.
         await withCheckedContinuation { waiting in readers.async(flags: .barrier) { waiting.resume() } }

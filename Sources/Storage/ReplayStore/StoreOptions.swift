@@ -37,6 +37,9 @@ public struct StoreOptions: Sendable {
     /// The size of each journal file in bytes; a checkpoint starts when a file is full.
     package var journalFileBytes = Self.journal.fileBytes
 
+    /// When the open store compacts itself.
+    package var compaction = CompactionTrigger.standard
+
     /// The defaults of `transactionsBeforeJournal` and `journalFileBytes`.
     ///
     /// Tests override them with the environment variable `HOLDFAST_JOURNAL=transactions:bytes`, which their child

@@ -1,6 +1,7 @@
 private import CLMDB
 private import Glibc
-private import Platform
+package import Platform
+private import Synchronization
 
 /// One open LMDB environment, shared by one writer thread and any readers.
 ///
@@ -8,13 +9,18 @@ private import Platform
 /// because the standard library's pointers are not `Sendable`. Each transaction retains the environment, so that the
 /// environment is closed last.
 @safe package final class Environment: Sendable {
-    private let address: UInt
+    /// The address of LMDB's handle; 0 after ``reopen(in:)`` has failed.
+    private let address: Atomic<UInt>
+    private let settings: Settings
+    private let transactions = Atomic(0)
+    /// A descriptor of the lock file, which stays open because closing it would release LMDB's locks.
+    private let lockFile = Lock<File?>(nil)
     /// The size of the memory map in bytes.
     package let mapSizeBytes: Int
     private let reservation: MapReservation
 
     var pointer: OpaquePointer {
-        guard let pointer = unsafe OpaquePointer(bitPattern: address) else {
+        guard let pointer = unsafe OpaquePointer(bitPattern: address.load(ordering: .relaxed)) else {
             preconditionFailure("an environment has an address")
         }
         return unsafe pointer
@@ -68,28 +74,16 @@ private import Platform
         var wanted = mapSizeBytes ?? 1 << 20
         while true {
             guard let reservation = MapReservation(wanted: wanted, fileBytes: fileBytes) else { throw .noAddressSpace }
-            var pointer: OpaquePointer?
-            try check("mdb_env_create", unsafe mdb_env_create(&pointer))
+            let settings = Settings(flags: flags, databasesMax: databasesMax, readersMax: readersMax)
             do throws(LMDBError) {
-                try check("mdb_env_set_mapsize", unsafe mdb_env_set_mapsize(pointer, reservation.bytes))
-                try check("mdb_env_set_maxdbs", unsafe mdb_env_set_maxdbs(pointer, UInt32(databasesMax)))
-                try check("mdb_env_set_maxreaders", unsafe mdb_env_set_maxreaders(pointer, UInt32(readersMax)))
-                try check("mdb_env_open", unsafe mdb_env_open(pointer, path, flags, 0o600))
-                var info = unsafe MDB_envinfo()
-                try check("mdb_env_info", unsafe mdb_env_info(pointer, &info))
-                // Set close-on-exec on the data file's descriptor. LMDB sets it only on its other descriptors.
-                var descriptor: CInt = -1
-                try check("mdb_env_get_fd", unsafe mdb_env_get_fd(pointer, &descriptor))
-                _ = fcntl(descriptor, F_SETFD, FD_CLOEXEC)
-                self.address = UInt(bitPattern: pointer)
-                self.mapSizeBytes = unsafe info.me_mapsize
+                let handle = try Self.open(path, settings, mapSizeBytes: reservation.bytes, aligning: table)
+                self.address = Atomic(handle.address)
+                self.mapSizeBytes = handle.mapSizeBytes
+                self.settings = settings
                 self.reservation = reservation
-                table?.align(newest: UInt64(unsafe info.me_last_txnid))
                 if isWriter { takeNumber() }
                 return
             } catch {
-                // An environment that failed to open must be closed, and the next attempt needs a new one.
-                unsafe mdb_env_close(pointer)
                 // `mmap` fails with `ENOMEM` if the address space has no gap that is large enough, as happens under a
                 // sanitizer. In that case, retry with half the map size.
                 guard error.status == ENOMEM else { throw error }
@@ -99,7 +93,80 @@ private import Platform
         }
     }
 
-    deinit { unsafe mdb_env_close(pointer) }
+    deinit { close() }
+
+    private struct Settings {
+        var flags: UInt32
+        var databasesMax: Int
+        var readersMax: Int
+    }
+
+    private static func open(
+        _ path: String,
+        _ settings: Settings,
+        mapSizeBytes: Int,
+        aligning table: ReaderTable?
+    ) throws(LMDBError) -> (address: UInt, mapSizeBytes: Int) {
+        var pointer: OpaquePointer?
+        try check("mdb_env_create", unsafe mdb_env_create(&pointer))
+        do throws(LMDBError) {
+            try check("mdb_env_set_mapsize", unsafe mdb_env_set_mapsize(pointer, mapSizeBytes))
+            try check("mdb_env_set_maxdbs", unsafe mdb_env_set_maxdbs(pointer, UInt32(settings.databasesMax)))
+            try check("mdb_env_set_maxreaders", unsafe mdb_env_set_maxreaders(pointer, UInt32(settings.readersMax)))
+            try check("mdb_env_open", unsafe mdb_env_open(pointer, path, settings.flags, 0o600))
+            var info = unsafe MDB_envinfo()
+            try check("mdb_env_info", unsafe mdb_env_info(pointer, &info))
+            // Set close-on-exec on the data file's descriptor. LMDB sets it only on its other descriptors.
+            var descriptor: CInt = -1
+            try check("mdb_env_get_fd", unsafe mdb_env_get_fd(pointer, &descriptor))
+            _ = fcntl(descriptor, F_SETFD, FD_CLOEXEC)
+            table?.align(newest: UInt64(unsafe info.me_last_txnid))
+            return (UInt(bitPattern: pointer), unsafe info.me_mapsize)
+        } catch {
+            // An environment that failed to open must be closed, and the next attempt needs a new one.
+            unsafe mdb_env_close(pointer)
+            throw error
+        }
+    }
+
+    private func close() {
+        unsafe mdb_env_close(OpaquePointer(bitPattern: address.exchange(0, ordering: .relaxed)))
+        lockFile.withLock { $0 = nil }
+    }
+
+    /// Closes a writer's environment and opens it again, after the data file in `directory` has been replaced.
+    ///
+    /// No transaction may be open, and no other thread may use the environment during the call. All database handles
+    /// become invalid. If this throws, the environment must not be used any more.
+    package func reopen(in directory: String) throws(LMDBError) {
+        precondition(openTransactions == 0, "an environment is reopened with \(openTransactions) open transactions")
+        close()
+        let table = ReaderTable(ofEnvironment: directory, isDirectory: true)
+        let handle = try Self.open(directory, settings, mapSizeBytes: mapSizeBytes, aligning: table)
+        address.store(handle.address, ordering: .relaxed)
+    }
+
+    /// The number of this process's transactions that have not ended.
+    package var openTransactions: Int { transactions.load(ordering: .acquiring) }
+
+    func countTransactions(_ change: Int) { transactions.wrappingAdd(change, ordering: .releasing) }
+
+    /// Whether another process has this environment, which is in `directory`, open through LMDB or a ``ReaderSlot``.
+    package func isOpenElsewhere(in directory: String) throws(SystemError) -> Bool {
+        try lockFile.withLock { (kept) throws(SystemError) in
+            let file = if let kept { kept } else { try File(ReaderTable.file(directory, true), O_RDWR | O_NOFOLLOW) }
+            kept = file
+            return try file.isLockedByAnotherProcess()
+        }
+    }
+
+    /// Writes the last commit to `file` without its free pages, and does not sync it.
+    ///
+    /// Only the second meta page of the copy refers to the data. LMDB trusts the pages, so verify them first.
+    package func writeCompactCopy(to file: File) throws(LMDBError) {
+        defer { withExtendedLifetime(file) {} }
+        try check("mdb_env_copyfd2", unsafe mdb_env_copyfd2(pointer, file.descriptor, UInt32(MDB_CP_COMPACT)))
+    }
 
     /// Claims this process's PID in the lock file for as long as the environment is open.
     ///

@@ -21,9 +21,23 @@ package struct Database: Sendable, Hashable {
         guard let pointer = unsafe pointer else { preconditionFailure("mdb_txn_begin gave no transaction") }
         self.environment = environment
         unsafe self.pointer = pointer
+        environment.countTransactions(1)
     }
 
-    deinit { if !ended { unsafe mdb_txn_abort(pointer) } }
+    deinit {
+        if !ended {
+            unsafe mdb_txn_abort(pointer)
+            environment.countTransactions(-1)
+        }
+    }
+
+    /// Ends a transaction whose owner cannot release it yet; it must not be used afterwards.
+    package mutating func abort() {
+        precondition(!ended, "a transaction is aborted twice")
+        ended = true
+        unsafe mdb_txn_abort(pointer)
+        environment.countTransactions(-1)
+    }
 
     /// Commits the transaction; on return, every change is on the disk, unless the environment was opened for bulk
     /// writing.
@@ -37,6 +51,7 @@ package struct Database: Sendable, Hashable {
         errno = 0
         var status = unsafe mdb_txn_commit(pointer)
         if status == EIO, errno != EIO { status = environment.isAtFileSizeLimit ? EFBIG : ENOSPC }
+        environment.countTransactions(-1)
         try check("mdb_txn_commit", status)
     }
 
@@ -80,6 +95,9 @@ package struct Database: Sendable, Hashable {
         try check("mdb_stat", unsafe mdb_stat(pointer, database.handle, &stat))
         return stat
     }
+
+    /// The size in bytes of all pages, whether free or not, as of the newest commit.
+    package func usedBytes() throws(LMDBError) -> Int64 { try environment.usedBytes() }
 
     /// The number of free pages inside the file.
     ///

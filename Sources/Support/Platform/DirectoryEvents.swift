@@ -28,7 +28,8 @@ package struct DirectoryEvents: Sendable {
         let descriptor = inotify_init1(CInt(IN_NONBLOCK | IN_CLOEXEC))
         guard descriptor >= 0 else { return nil }
         file = File(adopting: descriptor, path: directory)
-        let mask = UInt32(IN_OPEN | IN_CLOSE)
+        // Without the last flag, the events of a replaced file would still appear under its name.
+        let mask = UInt32(IN_OPEN | IN_CLOSE | IN_EXCL_UNLINK)
         watch = unsafe inotify_add_watch(descriptor, directory, mask)
         // The kernel coalesces consecutive identical events. A second watch, on the `counted` file itself, puts its own
         // events between those of the directory's watch, which prevents that.

@@ -158,6 +158,17 @@ package enum FaultPoint: String, Sendable, CaseIterable {
     /// A restored store is complete.
     case restore
 
+    // MARK: The automatic compaction of an open store
+
+    /// The file for the copy has its disk space, which may be that of the reserve.
+    case swapAllocate
+    /// The copy has been written, but neither synced nor verified.
+    case swapCopy
+    /// The copy has replaced the data file, and the directory has not been synced.
+    case swapRename
+    /// The store uses the new data file, whose directory entry has been synced.
+    case swapSync
+
     // MARK: Recovering a damaged file into a new store
 
     /// All readable data has been read, but nothing written.

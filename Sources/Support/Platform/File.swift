@@ -299,9 +299,14 @@ package struct FileIdentity: Sendable, Hashable {
     /// Whether a shared or exclusive lock on this file is held through another open file description.
     func isLocked() throws(SystemError) -> Bool { try conflicts(with: .exclusive) }
 
-    private func conflicts(with lock: OpenFileLock) throws(SystemError) -> Bool {
+    /// Like ``isLocked()``, but ignores the ordinary record locks of this process, such as LMDB's.
+    package func isLockedByAnotherProcess() throws(SystemError) -> Bool {
+        try conflicts(with: .exclusive, command: F_GETLK)
+    }
+
+    private func conflicts(with lock: OpenFileLock, command: CInt = F_OFD_GETLK) throws(SystemError) -> Bool {
         var range = lock.range
-        try check("fcntl(F_OFD_GETLK)", Int(unsafe fcntl(descriptor, F_OFD_GETLK, &range)))
+        try check("fcntl(GETLK)", Int(unsafe fcntl(descriptor, command, &range)))
         return range.l_type != Int16(F_UNLCK)
     }
 

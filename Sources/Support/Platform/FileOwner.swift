@@ -74,6 +74,9 @@ extension File {
         }
     }
 
+    /// Gives this file the owner, the group and the permissions of the file `data`, as far as the system allows it.
+    package func copyOwner(of data: String) throws(SystemError) { try FileOwner(ofFilesBeside: data).take(self) }
+
     /// Creates a file as ``open(_:_:beside:)`` does.
     ///
     /// - Throws: `EEXIST` if the file exists.

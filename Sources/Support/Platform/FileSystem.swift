@@ -137,8 +137,13 @@ package enum FileSystem {
     package static func realPath(_ path: String) -> String {
         guard let real = unsafe realpath(path, nil) else { return path }
         defer { unsafe free(real) }
-        return unsafe String(cString: real)
+        let resolved = unsafe String(cString: real)
+        // A link in /proc, such as the root of a container's process, can lead to another file than its text names.
+        return (try? identity(of: resolved)) == (try? identity(of: path)) ? resolved : path
     }
+
+    /// The size of a file in bytes, without opening it.
+    package static func size(of path: String) throws(SystemError) -> Int64 { Int64(try status(of: path).st_size) }
 
     /// The user ID of a file's owner.
     package static func owner(of path: String) throws(SystemError) -> UInt32 { try status(of: path).st_uid }

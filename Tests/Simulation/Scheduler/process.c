@@ -29,11 +29,23 @@ typedef struct {
     void *argument;
 } Start;
 
+/// The threads whose body has not returned; a free slot is 0.
+static pthread_t live_threads[1024];
+
+static pthread_t *find_live_thread(pthread_t identifier) {
+    for (size_t slot = 0; slot < sizeof live_threads / sizeof *live_threads; slot++) {
+        if (live_threads[slot] == identifier) return &live_threads[slot];
+    }
+    return NULL;
+}
+
 static void *run_thread(void *argument) {
     Start start = *(Start *)argument;
     free(argument);
     enter_thread(start.thread);
     void *result = start.body(start.argument);
+    *find_live_thread(pthread_self()) = 0;
+    wake(live_threads);
     leave_thread();
     return result;
 }
@@ -47,7 +59,29 @@ int pthread_create(pthread_t *identifier, const pthread_attr_t *attributes, void
     }
     Start *start = malloc(sizeof *start);
     *start = (Start){admit_thread(), body, argument};
-    return REAL(pthread_create)(identifier, attributes, run_thread, start);
+    pthread_t *slot = find_live_thread(0);
+    if (!slot) abort();
+    int status = REAL(pthread_create)(identifier, attributes, run_thread, start);
+    if (status == 0) *slot = *identifier;
+    return status;
+}
+
+// LMDB writes a compact copy on a second thread, with a condition variable.
+int pthread_join(pthread_t identifier, void **result) {
+    while (is_scheduled() && find_live_thread(identifier)) block(live_threads, FOREVER);
+    return REAL(pthread_join)(identifier, result);
+}
+
+int pthread_cond_wait(pthread_cond_t *condition, pthread_mutex_t *mutex) {
+    if (!is_scheduled()) return REAL(pthread_cond_wait)(condition, mutex);
+    pthread_mutex_unlock(mutex);
+    block(condition, FOREVER);
+    return pthread_mutex_lock(mutex);
+}
+
+int pthread_cond_signal(pthread_cond_t *condition) {
+    if (is_scheduled()) wake(condition);
+    return REAL(pthread_cond_signal)(condition);
 }
 
 /// Locks are rarely contended, so this count lets most unlocks skip the search for a waiting thread.

@@ -143,7 +143,7 @@ extension Replica {
     /// Fetches a snapshot and installs it.
     ///
     /// The download holds no lock. The installation holds `storeChanges`, so that it cannot overlap with applying
-    /// entries or with a compaction.
+    /// entries.
     private func take(
         _ newest: SnapshotManifest?,
         beyond index: UInt64,

@@ -5,17 +5,12 @@ internal import ReplayStore
 
 // The election of the leader, and the conditions under which a member gives the leadership up.
 
-/// Whether a member leads, and the state of the work that only the leader does or that excludes leading.
-///
-/// A compaction closes the store that the leader's tasks use. The invariant is that `session` is not set while
-/// `wantsCompaction` is, and that a compaction begins only when `session` is nil.
+/// Whether a member leads, and the state of the work that only the leader does.
 struct LeaderDuties: Sendable {
     /// The session for the leader's commands; nil unless this member is the leader.
     var session: ReplicaSession?
     /// The task of the latest campaign, which can outlast the leadership if it waits for the disk.
     var work: Task<Void, any Error>?
-    /// Whether a compaction is due or running.
-    var wantsCompaction = false
     var trimming = RetryState()
     var discarding = RetryState()
     var automaticFailovers: UInt64 = 0
@@ -31,8 +26,7 @@ extension Replica {
             if case .callbacks = source, !isUpToDate, (try? await self.wait(for: .linearizable)) != nil {
                 progress.withLock { $0.end = 0 }
             }
-            // Do not campaign while this replica lags behind the log, waits for a snapshot or its disk, or needs to
-            // compact its store.
+            // Do not campaign while this replica lags behind the log, or waits for a snapshot or its disk.
             guard isUpToDate, (try? checkFitToLead()) != nil else {
                 await wait.pause(clock.source)
                 continue
@@ -123,20 +117,14 @@ extension Replica {
 
     private func checkFitToLead() throws(HoldfastError) {
         try checkProgress()
-        guard missingSnapshot != nil || isWaitingForSpace || duties.withLock({ $0.wantsCompaction }) else { return }
-        throw HoldfastError(
-            code: .notLeader,
-            message: "This replica is waiting for a snapshot or for disk space, or is compacting its store."
-        )
+        guard missingSnapshot != nil || isWaitingForSpace else { return }
+        throw HoldfastError(code: .notLeader, message: "This replica is waiting for a snapshot or for disk space.")
     }
 
     private func begin(_ session: ReplicaSession) throws(HoldfastError) {
         try checkFitToLead()
-        try duties.withLock { (duties) throws(HoldfastError) in
+        duties.withLock { duties in
             precondition(duties.session == nil, "\(options.name) has won a second election while it leads")
-            guard !duties.wantsCompaction else {
-                throw HoldfastError(code: .notLeader, message: "This replica has begun to compact its store.")
-            }
             duties.session = session
         }
         options.logger.info("This replica leads", metadata: ["holdfast.member": "\(options.name)"])

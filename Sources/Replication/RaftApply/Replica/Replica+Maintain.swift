@@ -24,7 +24,6 @@ extension Replica {
     /// The state that is carried from one maintenance round to the next.
     private struct Rounds {
         var number = 0
-        var compaction = CompactionTrigger()
         let fullDisk = LogThrottle()
     }
 
@@ -51,21 +50,15 @@ extension Replica {
     }
 
     private func maintain(_ rounds: inout Rounds, _ status: StoreRounds) async throws(HoldfastError) {
-        let (stored, pages) = try await stateMachine.store.disk.timing { () async throws(HoldfastError) in
+        let stored = try await stateMachine.store.disk.timing { () async throws(HoldfastError) in
             let digests = try await stateMachine.storedDigests()
             let synced = try await sync(rounds.fullDisk) ?? status.last.withLock { $0.synced }
             let pages = try await stateMachine.store.pageBytes()
-            return (StoreStatus(synced: synced, digests: digests, space: space(liveBytes: pages.live)), pages)
+            return StoreStatus(synced: synced, digests: digests, space: space(liveBytes: pages.live))
         }
         status.last.withLock { $0 = stored }
         status.ended.wakeAll()
         guard case .log(let log, let transport) = source else { return }
-        let diskFreeBytes = stored.space?.freeBytes
-        if rounds.compaction.isDue(liveBytes: pages.live, freePageBytes: pages.free, diskFreeBytes: diskFreeBytes) {
-            await compact(&rounds.compaction)
-        } else {
-            duties.withLock { $0.wantsCompaction = false }
-        }
         rounds.number += 1
         guard rounds.number % Self.roundsPerDiscard == 0 else { return }
         var retention = retention(hasTransport: transport != nil)

@@ -4,7 +4,7 @@ internal import Platform
 internal import RegionFailover
 package import ReplayStore
 
-// Disk space management: admission control, waiting on a full disk, and compaction after a backlog has drained.
+// Disk space management: admission control, and waiting on a full disk.
 
 extension Replica {
     /// The space on this replica's disk; nil if its file system does not report any.
@@ -71,12 +71,11 @@ extension Replica {
 
     /// Throws unless a copy of the store fits on the disk.
     ///
-    /// A copy that failed part-way would use up the space that is reserved for acknowledgements. With `isCompaction`,
-    /// the copy replaces the store, so it may use that reserve briefly.
-    package func checkRoomForSnapshot(isCompaction: Bool = false) async throws(HoldfastError) {
+    /// A copy that failed part-way would use up the space that is reserved for acknowledgements.
+    package func checkRoomForSnapshot() async throws(HoldfastError) {
         let live = try await stateMachine.store.pageBytes().live
         guard let space = space(liveBytes: live) else { return }
-        let margin = isCompaction ? 0 : (space.reserveBytes - live) / 2
+        let margin = (space.reserveBytes - live) / 2
         guard space.freeBytes < live + margin else { return }
         throw .full(
             nil,
@@ -123,65 +122,4 @@ extension Replica {
                 + "Nothing was proposed. Ask another replica, and free space in \(stateMachine.directory.location)."
         )
     }
-
-    // MARK: Compaction
-
-    /// Replaces the store with a compact copy.
-    ///
-    /// The leader's replay tasks keep a reference to the store, so a leader first steps down, and compacts in a later
-    /// round.
-    func compact(_ trigger: inout CompactionTrigger) async {
-        let old: ReplayStore
-        do {
-            try await checkRoomForSnapshot(isCompaction: true)
-            let isLeading = duties.withLock { duties in
-                duties.wantsCompaction = true
-                return duties.session != nil
-            }
-            guard !isLeading else { return }
-            defer {
-                duties.withLock { duties in
-                    precondition(duties.session == nil, "\(options.name) has become the leader during a compaction")
-                    duties.wantsCompaction = false
-                }
-            }
-            old = try await storeChanges.with { try await stateMachine.compact() }
-        } catch {
-            options.logger.warning("The store cannot be compacted", metadata: ["holdfast.error": "\(error)"])
-            return trigger.postpone()
-        }
-        options.logger.info("The store was compacted")
-        // Wait before closing the old store, so that requests that are still reading from it can finish.
-        try? await clock.source.sleep(milliseconds: min(options.maintenanceMilliseconds, 1000))
-        await old.close()
-        // If the old store cannot be removed now, the replica removes it at its next start.
-        try? FileSystem.removeTree(old.path)
-    }
-}
-
-/// Decides when a replica's data file has enough free pages to be worth a compaction.
-struct CompactionTrigger: Sendable {
-    /// The maximum live data size, in bytes, of a store that is compacted.
-    ///
-    /// The replica applies no entries while the store is copied, so the copy must be quick.
-    private static let liveBytesMax: UInt64 = 64 << 20
-    /// The number of consecutive maintenance rounds in which the data file must be mostly free pages.
-    ///
-    /// The delay avoids compacting a file whose free pages a new backlog would soon reuse.
-    private static let roundsMin = 10
-
-    private var rounds = 0
-
-    /// Returns whether the store should be compacted now; call it once in each maintenance round.
-    mutating func isDue(liveBytes: UInt64, freePageBytes: UInt64, diskFreeBytes: UInt64?) -> Bool {
-        // A compaction must reclaim at least an eighth of the free disk space, clamped to between 2 and 64 MiB, so less
-        // suffices on a small or nearly full disk.
-        let worthwhile = min(64 << 20, max(2 << 20, (diskFreeBytes ?? .max) / 8))
-        let isSparse = liveBytes <= Self.liveBytesMax && freePageBytes >= max(worthwhile, 3 * liveBytes)
-        rounds = isSparse || rounds < 0 ? rounds + 1 : 0
-        return rounds >= Self.roundsMin
-    }
-
-    /// Delays the next compaction by 300 rounds after a failure, because each attempt can make the leader step down.
-    mutating func postpone() { rounds = -30 * Self.roundsMin }
 }

@@ -346,28 +346,8 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         try system { () throws(SystemError) in try ScratchDirectory(in: directory.path) }
     }
 
-    /// Replaces the store with a copy that has no free pages; no entries may be applied during the call.
-    ///
-    /// - Returns: The old store, which the caller closes and removes.
-    func compact() async throws(HoldfastError) -> ReplayStore {
-        let name = try directory.nextName()
-        do throws(HoldfastError) {
-            try await store.writeSnapshot(to: directory.store(name))
-            return try await makeCurrent(name)
-        } catch {
-            if isStoreCurrent { try? FileSystem.removeTree(directory.store(name)) }
-            throw error
-        }
-    }
-
     /// Makes another store of the directory the current one, and removes the old one.
     func replace(with name: String) async throws(HoldfastError) {
-        try await makeCurrent(name).close()
-        directory.removeOthers(than: name)
-    }
-
-    /// Makes another store of the directory the current one, and returns the old one, which is still open.
-    private func makeCurrent(_ name: String) async throws(HoldfastError) -> ReplayStore {
         let next = try await Self.open(directory, name, .existing, cluster, options)
         do throws(HoldfastError) {
             try directory.point(to: name)
@@ -382,7 +362,8 @@ public final class FailoverStateMachine: OnDiskStateMachine {
             await next.store.close()
             throw failure
         }
-        return before.store
+        await before.store.close()
+        directory.removeOthers(than: name)
     }
 
     /// Whether `CURRENT` can be read and names the open store.

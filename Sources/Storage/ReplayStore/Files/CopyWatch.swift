@@ -71,6 +71,17 @@ struct CopyWatch {
         return true
     }
 
+    /// Whether any program had the data file open at the last call of ``isCopying()``, including Holdfast's readers.
+    ///
+    /// The kernel merges some concurrent events, so this can stay true after the last reader has gone.
+    var hasReaders: Bool { readers.foreign + readers.own > 0 }
+
+    /// Watches the file that has replaced the data file.
+    mutating func restart() {
+        self = CopyWatch(directory, environment)
+        begin()
+    }
+
     private mutating func readEvents(ignoringJournal: Bool) {
         guard let events else { return }
         guard let new = events.read() else {
@@ -95,7 +106,7 @@ private struct FileReaders {
     private(set) var foreign = 0
     /// How often other programs have opened the file in total.
     private(set) var foreignOpenings = 0
-    private var own = 0
+    private(set) var own = 0
     /// The last two events, the older one first.
     private var last: (DirectoryEvents.Event?, DirectoryEvents.Event?)
 

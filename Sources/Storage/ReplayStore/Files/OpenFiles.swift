@@ -12,7 +12,8 @@ package struct OpenFiles: Sendable {
     package let path: String
     /// The directory of both files, with a slash at the end.
     package let directory: String
-    private let identity: FileIdentity?
+    /// The identity of the data file, which a compaction changes.
+    private let identity: Lock<FileIdentity?>
     private let lockIdentity: FileIdentity?
     private let words: (what: String, kept: String)
 
@@ -24,13 +25,26 @@ package struct OpenFiles: Sendable {
         let path = FileSystem.realPath(file.path)
         self.path = path
         directory = path.lastIndex(of: "/").map { String(path[...$0]) } ?? "./"
-        identity = try? file.identity()
+        identity = Lock(try? file.identity())
         lockIdentity = try? FileSystem.identity(of: directory + "LOCK")
         words = (what, kept)
     }
 
     /// Whether the data file is no longer at its path, because its directory was removed, renamed or replaced.
-    package var hasLeft: Bool { identity.map { FileSystem.hasLeft(path, $0) } ?? false }
+    package var hasLeft: Bool {
+        guard let expected = identity.withLock({ $0 }), FileSystem.hasLeft(path, expected) else { return false }
+        // A compaction may have replaced the file since its identity was read.
+        return identity.withLock { $0 == expected }
+    }
+
+    /// Renames `copy` over the data file, which then does not count as having left.
+    func replaceDataFile(with copy: File) throws(SystemError) {
+        let new = try copy.identity()
+        try identity.withLock { (identity) throws(SystemError) in
+            try FileSystem.rename(copy.path, to: path)
+            identity = new
+        }
+    }
 
     /// Whether the LOCK file was removed or replaced, so that another process can have locked a new one.
     package var lockHasLeft: Bool { lockIdentity.map { FileSystem.hasLeft(directory + "LOCK", $0) } ?? false }

@@ -28,7 +28,7 @@ final class SpaceAllocator {
         case none(HoldfastError)
     }
 
-    private let file: File
+    private(set) var file: File
     /// The paths and identities that the data file and the LOCK file had when the store was opened.
     let place: OpenFiles
     /// Checks that both files are still at their paths.
@@ -217,6 +217,51 @@ final class SpaceAllocator {
         try? file.truncate(to: min(size, max(sizeAtOpening, used)))
     }
 
+    // MARK: Compaction
+
+    /// The space in bytes that a copy of the data file can get: the disk's free space, and what the store can lend.
+    var bytesForCopy: Int64 {
+        Int64(clamping: (try? FileSystem.freeBytes(at: place.directory)) ?? 0) &+ reserve &+ max(0, reservedEnd - used)
+    }
+
+    /// Creates the file `path` with `bytes` of disk space; the data file must have no pending changes.
+    ///
+    /// On a full disk, the reserve becomes that file. Its space is never released, so no other program can take it.
+    func makeFileForCopy(_ path: String, bytes: Int64) throws(SystemError) -> File {
+        do throws(SystemError) {
+            let copy = try File.make(path, O_RDWR, beside: place.path)
+            do throws(SystemError) {
+                try copy.allocate(from: 0, to: bytes, keepingSize: false)
+            } catch {
+                guard error.number == EOPNOTSUPP else { throw error }
+            }
+            return copy
+        } catch {
+            guard Self.outOfSpace.contains(error.number) else { throw error }
+        }
+        let reservePath = place.directory + DataFile.reserveName
+        try File.open(reservePath, O_RDWR, beside: place.path).copyOwner(of: place.path)
+        try FileSystem.rename(reservePath, to: path)
+        let lent = exchange(&reserve, with: 0)
+        let copy = try File(regular: path, O_RDWR | O_NOFOLLOW)
+        if lent < bytes { _ = giveBackAhead(used) }
+        try copy.allocate(from: lent, to: bytes, keepingSize: false)
+        return copy
+    }
+
+    /// Switches to the copy that has replaced the data file, and returns the old file.
+    func adopt(_ copy: File) -> File {
+        reservedEnd = 0
+        return exchange(&file, with: copy)
+    }
+
+    /// Restores the reserve after a compaction, and preallocates space for ordinary traffic, as far as the disk allows.
+    func replenish() {
+        let wanted = reserveWanted(used)
+        if reserve > wanted { trimReserve(to: wanted) }
+        if takeReserve(wanted), used + Self.workingBytes > reservedEnd { _ = extend(to: used + Self.workingBytes) }
+    }
+
     // MARK: The disk
 
     /// Makes the file at least `end` bytes long, without allocating disk space.
@@ -296,7 +341,7 @@ final class SpaceAllocator {
 
     private func full(_ why: String, advice: String = "") -> HoldfastError {
         .diskFull(
-            in: place.directory,
+            in: FileSystem.parent(of: place.path),
             "\(why). \(ErrorText.nothingQueued). Free space there, or deliver the queued writes: "
                 + "\(reserveBytesMin >> 10) KiB are reserved so that acknowledgements can still be written.\(advice)"
         )

@@ -157,6 +157,19 @@ package final class StoreDirectory: Sendable {
         }
     }
 
+    /// Locks `copy` and renames it over the data file, so that the file of that name is locked at every moment.
+    func replaceDataFile(of files: OpenFiles, with copy: File) throws(SystemError) {
+        guard case .held(let lock) = try FileLock.attempt(copy.path, beside: files.path) else {
+            throw SystemError(call: "fcntl(F_OFD_SETLK)", number: EAGAIN, path: copy.path)
+        }
+        try files.replaceDataFile(with: copy)
+        let old = held.withLock { exchange(&$0.data, with: lock) }
+        Self.open.withLock { open in
+            if let old { open.remove(old.identity) }
+            open.insert(lock.identity)
+        }
+    }
+
     /// Notes in the LOCK file that the directory has a complete store.
     package func noteStore() throws(HoldfastError) {
         guard let lock = held.withLock({ $0.lock }) else { return }

@@ -5,6 +5,7 @@ internal import LMDB
 internal import Platform
 package import RegionFailover
 internal import ReplayFormat
+internal import Synchronization
 package import Zstd
 
 extension ReplayStore {
@@ -22,10 +23,7 @@ extension ReplayStore {
 
     /// Returns the sizes of the data file's live and free pages; the live size approximates the size of a copy.
     package func pageBytes() async throws(HoldfastError) -> (live: UInt64, free: UInt64) {
-        let free = try await read { (view) throws(HoldfastError) in try view.space().freeBytes }
-        guard let environment = opened.withLock({ $0?.environment }) else { throw GroupCommit.closed }
-        let used = UInt64(try engine { () throws(LMDBError) in try environment.usedBytes() })
-        return (used - min(used, free), free)
+        try await read { (view) throws(HoldfastError) in try view.pageBytes() }
     }
 
     /// Runs `body` on a snapshot of the last commit, on the calling thread.
@@ -41,7 +39,14 @@ extension ReplayStore {
         _ body: (borrowing StoreView) throws(HoldfastError) -> Value
     ) -> Result<Value, HoldfastError> {
         do throws(HoldfastError) {
-            guard let opened = opened.withLock({ $0 }) else { throw GroupCommit.closed }
+            let opened = opened.withLock { opened in
+                activeReads.wrappingAdd(1, ordering: .relaxed)
+                return opened
+            }
+            defer { activeReads.wrappingSubtract(1, ordering: .releasing) }
+            guard let opened else {
+                throw groupCommit.staged.withLock { $0.isClosing ? nil : $0.poison } ?? GroupCommit.closed
+            }
             return .success(try body(try StoreView.open(try rows(opened.environment), isNew: false)))
         } catch {
             return .failure(error.at(path))

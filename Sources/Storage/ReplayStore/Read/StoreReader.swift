@@ -2,6 +2,7 @@ private import Glibc
 internal import LMDB
 internal import Pages
 internal import Platform
+private import ReplayFormat
 package import Zstd
 
 /// A store that is open only for reading; another process can write to it at the same time.
@@ -31,7 +32,9 @@ package final class StoreReader {
     package let path: String
     /// Decompresses blocks.
     package let codec = FrameCodec()
-    private let source: Source
+    private var source: Source
+    /// The identity of the store, once it has been read.
+    private var storeID: StoreID?
     /// The shared directory lock that keeps writers out if this reader cannot register in LMDB's reader table;
     /// otherwise nil.
     private let lock: DirectoryLock?
@@ -60,7 +63,10 @@ package final class StoreReader {
         self.isLocked = isLocked
         self.clock = clock
         let codec = codec
-        try withSnapshot { (view) throws(HoldfastError) in try view.loadDictionaries(into: codec) }
+        storeID = try withSnapshot { (view) throws(HoldfastError) in
+            try view.loadDictionaries(into: codec)
+            return view.storeID
+        }
     }
 
     /// Opens the store at `path`.
@@ -241,12 +247,28 @@ package final class StoreReader {
             case .commit(let file, let meta, let memtable, _):
                 let snapshot = try pages { () throws(PageError) in try PageSnapshot(file, meta) }
                 return try body(try StoreView.open(snapshot, with: memtable, isComplete: isComplete))
-            case .pages(let file): return try withSnapshot(file, body)
+            case .pages(let file): return try withSnapshot(try current(file), body)
             case .remote(let store): return try store.withSnapshot(body)
             }
         } catch {
             throw error.at(path)
         }
+    }
+
+    /// Returns the compact copy that has replaced `old`, since later commits go there; `old` itself if there is none.
+    private func current(_ old: PageFile) throws(HoldfastError) -> PageFile {
+        let data = path + "/" + file
+        guard let storeID, let identity = try? old.file.identity(), FileSystem.hasLeft(data, identity),
+            FileSystem.exists(data)
+        else { return old }
+        let new = try DataFile.inspect(data)
+        let isSameStore = try withSnapshot(new) { [codec] (view) throws(HoldfastError) in
+            if view.storeID == storeID { try view.loadDictionaries(into: codec) }
+            return view.storeID == storeID
+        }
+        guard isSameStore else { return old }
+        source = .pages(new)
+        return new
     }
 
     private func withSnapshot<Value>(

@@ -333,6 +333,12 @@ package struct StoreView: RowReader, ~Copyable {
         }
     }
 
+    /// The sizes of the data file's live and free pages; only for a store that this process has open.
+    func pageBytes() throws(HoldfastError) -> (live: UInt64, free: UInt64) {
+        guard case .transaction(let rows) = source.stored else { preconditionFailure("the store is not open here") }
+        return try rows.pageBytes()
+    }
+
     /// Counts the free pages, which reads the whole free list.
     package func space() throws(HoldfastError) -> Space {
         var space = try source.stored.space()

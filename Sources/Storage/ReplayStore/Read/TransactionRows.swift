@@ -21,6 +21,17 @@ final class TransactionRows {
         self.databases = databases
     }
 
+    /// Ends the transaction, so that its environment can be reopened; nothing may be read before the restart.
+    func end() {
+        lmdb.abort()
+        databases = [:]
+    }
+
+    func restart(with lmdb: consuming Transaction, databases: [Table: Database]) {
+        self.lmdb = lmdb
+        self.databases = databases
+    }
+
     /// Returns whether `table` has a pair with `key`.
     ///
     /// - Throws: `MDB_CORRUPTED` if the pair's value refers to pages of other data, so that it cannot be replaced or
@@ -80,6 +91,13 @@ final class TransactionRows {
     func count(_ table: Table) throws(HoldfastError) -> Int {
         guard let database = databases[table] else { return 0 }
         return try engine { () throws(LMDBError) in max(0, try lmdb.count(database)) }
+    }
+
+    /// The sizes of the data file's live and free pages.
+    func pageBytes() throws(HoldfastError) -> (live: UInt64, free: UInt64) {
+        let free = try space().freeBytes
+        let used = UInt64(try engine { () throws(LMDBError) in try lmdb.usedBytes() })
+        return (used - min(used, free), free)
     }
 
     func space() throws(HoldfastError) -> StoreView.Space {

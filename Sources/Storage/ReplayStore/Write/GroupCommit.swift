@@ -26,6 +26,8 @@ final class GroupCommit: Sendable {
     let signal = QueueSignal()
     /// The error of the last append if it failed for lack of disk space; otherwise nil.
     let spaceRefusal = Lock<HoldfastError?>(nil)
+    /// Whether the store has run out of space since its last compaction.
+    let hasRunOutOfSpace = Lock(false)
     let disk = DiskWatch()
 
     /// Stages work for the next transaction; returns an error if the store is closing or poisoned.
@@ -230,6 +232,8 @@ extension GroupCommit {
         var run: @Sendable (inout StoreTransaction) -> HoldfastError?
         /// Called once when the transaction has ended, with the error, or with nil after a success.
         var end: @Sendable (HoldfastError?) -> Void
+        /// Runs after the whole batch, whatever its outcome, and before the next transaction begins.
+        var afterBatch: (@Sendable (Transactor) -> Void)?
     }
 
     /// The batch of work that one transaction runs.

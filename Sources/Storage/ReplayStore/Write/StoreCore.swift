@@ -286,6 +286,18 @@ package final class StoreCore {
         lastTransaction = max(stored.number, superblock.journal?.transaction ?? 0, memtable.transaction ?? 0)
     }
 
+    /// Switches to the file that has replaced the data file; it has the same rows, so all cached ones stay valid.
+    ///
+    /// No read may be running. If this throws, the store must be poisoned.
+    func reopenDataFile() throws(HoldfastError) {
+        let directory = space.place.directory
+        stored.end()
+        try engine { () throws(LMDBError) in try environment.reopen(in: directory) }
+        let databases = try openDatabases().databases
+        stored.restart(with: try ReplayStore.beginRead(environment), databases: databases)
+        publish()
+    }
+
     /// Opens all tables of the store.
     ///
     /// It also returns the name of the first database that is not a table of a store.

@@ -28,7 +28,7 @@ struct StoreJournal: ~Copyable {
 
     /// Whether the last write was declined because the record did not fit into the active file.
     private(set) var isFileFull = false
-    /// Whether the next checkpoint must remove the journal's files, because the disk is full.
+    /// Whether the next checkpoint must remove the journal's files, for a compaction or because the disk is full.
     private(set) var isInTheWay = false
 
     /// Creates a journal without files.
@@ -173,6 +173,12 @@ struct StoreJournal: ~Copyable {
         isInTheWay = id != nil
         if transactionsLeft != nil { transactionsLeft = Self.transactionsBeforeRetry }
     }
+
+    /// Ends the delay that ``makeWay()`` has begun, so that the next checkpoint creates a journal.
+    mutating func resume() { if transactionsLeft != nil { transactionsLeft = 0 } }
+
+    /// The disk space that the journal's files occupy, in bytes.
+    var diskBytes: Int64 { id == nil ? 0 : Int64(limits.files * limits.fileSizeBytes) }
 
     private static let transactionsBeforeRetry = 1000
 

@@ -32,7 +32,7 @@ final class Transactor: @unchecked Sendable {
     }
 
     private let groupCommit: GroupCommit
-    private let core: StoreCore
+    let core: StoreCore
     private let metrics = StoreMetrics()
     /// The number of callers that the current batch has resumed, most of which will submit again at once.
     private var resumedCallers = 0
@@ -79,6 +79,7 @@ final class Transactor: @unchecked Sendable {
         groupCommit.disk.beginTransaction(isOnCallersThread: isOnCallersThread)
         resumedCallers = 0
         runAll(work)
+        for index in work.controls.indices { work.controls[index].afterBatch?(self) }
         // Small blocks are normally merged before a checkpoint. A batch that only removes data skips the merge, which
         // would temporarily need more space.
         if core.isCheckpointDue, !core.isMergeDue || work.onlyRemoves, groupCommit.staged.withLock({ $0.poison == nil })
@@ -104,6 +105,7 @@ final class Transactor: @unchecked Sendable {
             if makeRoom(for: work, adding) { return run(work) }
         }
         // The disk is full. Run the work that frees space first, and then each remaining call in its own transaction.
+        groupCommit.hasRunOutOfSpace.withLock { $0 = true }
         core.journal.makeWay()
         _ = core.copies.giveWay()
         let removing = work.controls.filter(\.puts.isEmpty)
@@ -174,6 +176,15 @@ final class Transactor: @unchecked Sendable {
             refuse(work, error.isOutcomeUnknown ? groupCommit.poison(error.error, core.options.logger) : error.error)
             return false
         }
+    }
+
+    /// Writes all changes so far to the data file.
+    func forceCheckpoint() throws(HoldfastError) {
+        let failure = Lock<HoldfastError?>(nil)
+        var control = Self.checkpoint
+        control.end = { error in failure.withLock { $0 = error } }
+        runAll(GroupCommit.Work(controls: [control]))
+        if let error = failure.withLock({ $0 }) { throw error }
     }
 
     /// An operation that only rewrites the superblock, in order to force a checkpoint.

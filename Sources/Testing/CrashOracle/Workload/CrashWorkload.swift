@@ -11,6 +11,9 @@ package struct CrashWorkload: Sendable {
     /// The maximum number of entries in a delivered batch.
     package static let windowEntries = 64
 
+    /// The workload's backlogs are too small to trigger an automatic compaction, so it requests one at this interval.
+    private static let operationsPerCompaction = 30
+
     /// A heartbeat timeout of one day, so that no region becomes suspect, which the oracle could not predict.
     private static let suspectAfterMilliseconds: Int64 = 86_400_000
 
@@ -57,7 +60,10 @@ package struct CrashWorkload: Sendable {
         var worker = CrashWorker(controller: controller, journal: journal, oracle: oracle, random: random)
         try await worker.begin()
         var left: [CrashWorker.Operation] = []
-        for _ in 0..<operations {
+        for number in 0..<operations {
+            if number % Self.operationsPerCompaction == Self.operationsPerCompaction - 1 {
+                _ = try await LocalQueues(controller).store.compact()
+            }
             if left.isEmpty {
                 let share = isControl ? CrashWorker.Operation.controlShare : CrashWorker.Operation.share
                 left = share.shuffled(using: &worker.random)
