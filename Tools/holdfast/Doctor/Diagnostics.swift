@@ -50,7 +50,7 @@ struct Diagnostics {
             if isDiskFull {
                 note(.fail, "free space", text, "Free disk space: appends fail, and acknowledgements may fail next.")
             } else if free < Self.freeBytesLow {
-                note(.warn, "free space", text, "Free disk space, or acknowledge entries and run 'holdfast compact'.")
+                note(.warn, "free space", text, "Free disk space, or deliver the queued writes.")
             } else {
                 note(.ok, "free space", text)
             }
@@ -172,6 +172,7 @@ struct Diagnostics {
                         + "\(Advice.beside(store, "-restored")) --yes"
                 )
             }
+            if superblock.backedUp == nil { checkFreePages(reader, fileBytes: UInt64(size)) }
             if !place.isRemote { checkClock(state) }
             if !place.isRemote { try checkLimits(state, reader) }
             examineRegions(state, reader)

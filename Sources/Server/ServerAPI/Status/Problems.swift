@@ -347,7 +347,11 @@ extension ClusterStatus.Disk {
         return Problem(
             .diskLow,
             text: "The disk of \(node) has \(size(freeBytes)) of \(size(totalBytes)) free. \(effect)",
-            advice: "free up space on that disk, enlarge it, or let the regions catch up so that their queues shrink"
+            advice: """
+                free up space on that disk, or enlarge it. The store compacts itself once its queues and dead letters \
+                take less than \(size(CompactionTrigger.liveBytesMax)); with more, stop the node and run \
+                'holdfast compact' on its directory
+                """
         )
     }
 }

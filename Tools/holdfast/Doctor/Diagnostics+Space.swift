@@ -1,0 +1,28 @@
+import Holdfast
+import Platform
+
+extension Diagnostics {
+    /// Advises a compaction if the data file has many free pages that the store will not return by itself.
+    mutating func checkFreePages(_ reader: StoreReader, fileBytes: UInt64) {
+        // A damaged free list is a matter for `check`.
+        guard let space = try? reader.withSnapshot({ (view) throws(HoldfastError) in try view.space() }) else { return }
+        let isRemote = StoreLocation(store).isRemote
+        let diskFreeBytes = isRemote ? .max : (try? FileSystem.freeBytes(at: store)) ?? .max
+        guard space.freeBytes >= max(CompactionTrigger.freeBytesMin(diskFreeBytes: diskFreeBytes), fileBytes / 2) else {
+            return
+        }
+        let command = "holdfast compact \(isRemote ? "DIRECTORY" : shellQuoted(store)) --in-place --yes"
+        let action =
+            holder == nil && !isRemote
+            ? "To return them to the file system, run: \(command)"
+            : "An open store compacts itself once its data takes less than a quarter of the file, and less than "
+                + "\(bytesText(CompactionTrigger.liveBytesMax)). Otherwise, stop its process and run: \(command)"
+        // Free pages do no harm while the disk has plenty of space.
+        note(
+            diskFreeBytes < space.freeBytes ? .warn : .ok,
+            "free pages",
+            "\(bytesText(space.freeBytes)) of the data file are free pages.",
+            action
+        )
+    }
+}
