@@ -24,6 +24,9 @@ SIOCSIFFLAGS, IFF_UP = 0x8914, 1
 def play_in_sandbox(history: History) -> Outcome:
     with tempfile.TemporaryDirectory(prefix="holdfast-history-") as directory:
         variables = {"HOLDFAST_PROGRAMS": str(PROGRAMS), "PYTHONPATH": str(ROOT / "Tests/API"), "no_proxy": "*"}
+        if history.seed % 2 == 0:
+            # The backlogs are too small for the usual trigger. With this one, an open store compacts twice a second.
+            variables["HOLDFAST_COMPACTION"] = "50:eager"
         output = subprocess.check_output(
             [*UNSHARE, sys.executable, "-B", __file__],
             input=json.dumps(dataclasses.asdict(history)).encode(),

@@ -7,7 +7,7 @@ import Logging
 /// A long run must reach each of them.
 enum RarePath: String, CaseIterable {
     case abortedClosing, automaticFailover, completedSwitchover, readmission
-    case changeOfLeader, memberGaveWay, waitForSpace, installedSnapshot, trimmedLog
+    case changeOfLeader, memberGaveWay, waitForSpace, installedSnapshot, trimmedLog, compaction
     case repeatedBatch, repeatedAppend, fullQueue, expiredWrites
     case namedPrimary, lateAcknowledgement
     case refusedChange, comparedMap, resynchronisedMap
@@ -76,6 +76,7 @@ final class Report: @unchecked Sendable {
 
     private struct Handler: LogHandler {
         private static let paths: [String: RarePath] = [
+            "The store was compacted": .compaction,
             "This replica does not lead any more": .changeOfLeader,
             "The replica leaves its work to the others": .memberGaveWay,
             "The disk is full. The replica waits, and continues by itself when there is space": .waitForSpace,

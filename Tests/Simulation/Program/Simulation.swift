@@ -44,6 +44,8 @@ import Foundation
         // checkpoints.
         unsetenv("HOLDFAST_JOURNAL")
         if seed.isMultiple(of: 2) { setenv("HOLDFAST_JOURNAL", "0:65536", 1) }
+        // The backlogs are too small for the usual trigger.
+        setenv("HOLDFAST_COMPACTION", seed.isMultiple(of: 3) ? "3000:eager" : "", 1)
         scheduler_start(seed)
         Task { [self] in
             do {

@@ -26,7 +26,8 @@ struct FaultWorkload {
     }
 
     mutating func run(operations: Int) async {
-        for _ in 0..<operations {
+        for number in 0..<operations {
+            if number == operations / 2 { await compact() }
             let region = Self.regions.randomElement(using: &random) ?? Self.regions[0]
             switch Int.random(in: 0..<10, using: &random) {
             case 0...3: await append(to: region)
@@ -122,6 +123,17 @@ struct FaultWorkload {
             if wasPoisoned { faults.append("a drain went through after the handle was poisoned") }
         } catch {
             note(error, wasPoisoned: wasPoisoned)
+        }
+    }
+
+    /// Compacts the open store; a failure must either leave it usable, or poison it.
+    private mutating func compact() async {
+        let store = LocalQueues(controller).store
+        _ = try? await store.compact()
+        do throws(HoldfastError) {
+            try store.checkUsable()
+        } catch {
+            note(error, wasPoisoned: isPoisoned)
         }
     }
 

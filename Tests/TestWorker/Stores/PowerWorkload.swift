@@ -62,7 +62,10 @@ struct PowerWorkload {
         try await workload.noteState()
         try await workload.make([workload.settings()])
         try await workload.noteState()
-        for _ in 0..<steps {
+        for step in 0..<steps {
+            if step % 16 == 15, arguments.count == 4 {
+                guard try await LocalQueues(controller).store.compact() else { exit(1) }
+            }
             try await workload.step()
             try await workload.noteState()
         }

@@ -1,0 +1,150 @@
+import Foundation
+import Glibc
+import HoldfastTesting
+import Pages
+import Platform
+import StoreTools
+import TestSupport
+import Testing
+
+@testable import Holdfast
+@testable import ReplayStore
+
+@Suite("The compaction of an open store", .throttled) struct CompactionTests {
+    private static let region: RegionID = "eu-west-1"
+
+    /// A store that has delivered a backlog of 8 MB, and has the positions 81 to 83 queued.
+    private func drained(options: StoreOptions = Deployment.options) async throws -> Deployment {
+        let deployment = try await Deployment(options: options)
+        try await deployment.controller.append((1...80).map { Noise.write($0, 100_000) }, to: Self.region)
+        try await deployment.controller.append((81...83).map { Noise.write($0, 100) }, to: Self.region)
+        try await deployment.controller.acknowledge(Self.region, through: 80)
+        return deployment
+    }
+
+    /// Compacts the store; a slow read of a busy machine can postpone an attempt.
+    private func compact(_ deployment: Deployment, waitsForReaders: Bool = true) async throws {
+        try await poll { try await deployment.controller.store.compact(waitsForReaders: waitsForReaders) }
+    }
+
+    @Test("an idle store returns the space of a backlog whose acknowledgement is only in the journal")
+    func idle() async throws {
+        var options = Deployment.options
+        options.compaction.checkMilliseconds = 5
+        let deployment = try await drained(options: options)
+        // Otherwise 8 MB would not be worth a compaction on a large disk.
+        deployment.controller.store.groupCommit.hasRunOutOfSpace.withLock { $0 = true }
+        try await poll { try FileSystem.size(of: deployment.path + "/data.mdb") < 5 << 20 }
+        #expect(try await deployment.reopened().pendingCount(for: Self.region) == 3)
+    }
+
+    @Test("open batches, known identities, the file's permissions and its lock survive") func state() async throws {
+        let deployment = try await drained()
+        let (controller, data) = (deployment.controller, deployment.path + "/data.mdb")
+        try FileManager.default.setAttributes([.posixPermissions: 0o660], ofItemAtPath: data)
+        var batches = controller.batches(for: Self.region).makeAsyncIterator()
+        let batch = try #require(try await batches.next())
+        let (file, commit) = (try FileSystem.identity(of: data), try DataFile.inspect(data).newestMeta().transaction)
+        try await compact(deployment)
+        #expect(try FileSystem.identity(of: data) != file && controller.store.files.gone == nil)
+        #expect(try DataFile.inspect(data).newestMeta().transaction > commit)
+        #expect(try FileLock.isHeld(data))
+        #expect(try File.openAnnounced(data).permissions() == 0o660)
+        #expect(try await controller.append([Noise.write(83, 100)], to: Self.region).duplicates == [0])
+        try await batch.acknowledge()
+        #expect(try await controller.append([Noise.write(84, 100)], to: Self.region).first == 84)
+        await controller.close()
+        #expect(try StoreReader.open(deployment.path).entries(of: Self.region).map(\.position) == [84])
+        #expect(try StoreCheck.run(deployment.path, level: .deep).findings.isEmpty)
+    }
+
+    @Test("concurrent appends and deliveries neither fail nor lose a write") func traffic() async throws {
+        let deployment = try await Deployment()
+        let (controller, isDone) = (deployment.controller, Lock(false))
+        try await withThrowingTaskGroup(of: Void.self) { group in
+            for region in Deployment.regions {
+                group.addTask {
+                    var sequence: UInt64 = 0
+                    while !isDone.withLock({ $0 }) {
+                        sequence += 1
+                        let write = Noise.write(sequence, 5000)
+                        try await controller.append([write], to: region)
+                        var received: [OutstandingWrite] = []
+                        for try await batch in controller.batches(for: region) {
+                            received += batch.entries.map(\.write)
+                            try await batch.acknowledge()
+                        }
+                        try #require(received == [write])
+                    }
+                }
+            }
+            do {
+                defer { isDone.withLock { $0 = true } }
+                for _ in 0..<10 { try await compact(deployment) }
+            }
+            try await group.waitForAll()
+        }
+    }
+
+    @Test("a reader of pages postpones it for a while, and then follows the new file") func pageReader() async throws {
+        let deployment = try await drained()
+        let reader = try StoreReader.open(deployment.path)
+        #expect(try await !deployment.controller.store.compact())
+        try await compact(deployment, waitsForReaders: false)
+        try await deployment.controller.append([Noise.write(84, 100)], to: Self.region)
+        #expect(try reader.entries(of: Self.region).map(\.position) == [81, 82, 83, 84])
+    }
+
+    @Test("a program that has the store open through LMDB postpones it") func lmdbReader() async throws {
+        // A store with so few commits does not watch its directory yet, so only the lock file shows the reader.
+        let deployment = try await Deployment(options: Deployment.optionsWithoutJournal)
+        let (process, output) = (Tool.process(["hold", deployment.path, "1"], program: Tool.worker), Pipe())
+        process.standardInput = Pipe()
+        process.standardOutput = output
+        try process.run()
+        #expect(!output.fileHandleForReading.availableData.isEmpty)
+        #expect(try await !deployment.controller.store.compact(waitsForReaders: false))
+        kill(process.processIdentifier, SIGKILL)
+        try await compact(deployment)
+    }
+
+    @Test("a long read in this process postpones it, and no copy is left behind") func longRead() async throws {
+        let deployment = try await drained()
+        let (store, gate) = (deployment.controller.store, DispatchSemaphore(value: 0))
+        let hasBegun = Lock(false)
+        async let rows = store.read { (view) throws(HoldfastError) in
+            hasBegun.withLock { $0 = true }
+            gate.wait()
+            return try view.regionRows().count
+        }
+        try await poll { hasBegun.withLock { $0 } }
+        let isCompacted = try? await store.compact()
+        gate.signal()
+        #expect(try await rows == 3 && isCompacted == false)
+        #expect(!FileSystem.exists(deployment.path + "/" + DataFile.compactName))
+    }
+
+    @Test("a file with a damaged page is kept, so that it can still be recovered") func damaged() async throws {
+        let deployment = try await Deployment(options: Deployment.optionsWithoutJournal)
+        let data = deployment.path + "/data.mdb"
+        try await deployment.controller.append([Noise.write(1, 100)], to: Self.region)
+        let file = try PageFile(File(data, O_RDWR))
+        let leaf = try #require(
+            try PageWalk(file, file.newestMeta(), .trees).leaves.first { $0.table.hasPrefix("queue") }
+        )
+        let zeros = [UInt8](repeating: 0, count: file.pageSize)
+        try file.file.write(zeros.span, at: Int64(leaf.page) * Int64(file.pageSize))
+        #expect(await code { try await deployment.controller.store.compact() } == .damaged)
+        #expect(try FileSystem.identity(of: data) == file.file.identity())
+    }
+
+    @Test("only a small store that has been sparse for ten checks is compacted") func trigger() {
+        var trigger = CompactionTrigger()
+        func isSparse(live: UInt64, free: UInt64, disk: UInt64 = 100_000) -> Bool {
+            trigger.isSparse(liveBytes: live << 20, freeBytes: free << 20, diskFreeBytes: disk << 20)
+        }
+        #expect(isSparse(live: 1, free: 32) && isSparse(live: 64, free: 192) && isSparse(live: 0, free: 2, disk: 0))
+        #expect(!isSparse(live: 1, free: 31) && !isSparse(live: 64, free: 191) && !isSparse(live: 65, free: 9999))
+        #expect((1...30).filter { trigger.isDue(isSparse: $0 != 9) } == [19, 29])
+    }
+}
