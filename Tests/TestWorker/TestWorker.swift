@@ -40,6 +40,7 @@ import Platform
         case "region": try await RegionTask.run(arguments)
         case "apply": try await ReplicaTask.apply(arguments)
         case "install": try await ReplicaTask.install(arguments)
+        case "plug": try await ServedPlug.run(arguments)
         case "leases": try await LeaseTask.run(arguments)
         default: try await KillTask.run([subcommand] + arguments)
         }
@@ -81,6 +82,7 @@ func usage() {
           leases DIRECTORY REGION WRITES_PER_SECOND
           apply DIRECTORY LOG_SEED COMMANDS BATCH_SEED
           install DIRECTORY SNAPSHOT
+          plug DIRECTORY
         """
     )
     exit(64)

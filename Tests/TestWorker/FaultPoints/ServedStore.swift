@@ -31,7 +31,7 @@ enum ServedStore {
     }
 
     /// Reads a line on a thread of its own, since the clients of the socket need the others.
-    private static func line() async -> String? {
+    static func line() async -> String? {
         await withCheckedContinuation { waiting in
             try? startThread(name: "input") { waiting.resume(returning: readLine()) }
         }
