@@ -2,182 +2,193 @@ internal import Platform
 internal import RegionFailover
 internal import ReplayStore
 
-/// Backpressure for appends: calls that hit a limit wait for space in FIFO order.
+/// Backpressure for appends: calls that hit a limit wait for room in their order of arrival.
 ///
-/// There is one wait list ("line") for each region's queue, and one for the store as a whole. When entries leave a
-/// queue, only the call at the head of a line retries, which avoids a thundering herd and keeps the order. If that call
-/// then finds another region's queue full, it moves to the end of that region's line.
+/// There is one ``WaitList`` for each region's queue, and one for the disk. When entries leave a queue, the calls at
+/// the front of its list retry together in an `AppendRound`, so those that fit share one sync. A call that then finds
+/// another region's queue full moves to that region's list.
 final class AppendLine: Sendable {
-    private struct Place: Sendable {
-        var number: UInt64
-        var turn: CheckedContinuation<Void, Never>?
+    /// Tries the append once; the turn is nil if no earlier call waits.
+    typealias Attempt = @Sendable (AppendRound.Turn?) async throws(HoldfastError) -> [AppendReceipt]
+
+    private struct Line: Sendable {
+        var list = WaitList()
+        /// The versions of this queue and of all queues before the last retry, so that no later change is missed.
+        var versions: (queue: UInt64, all: UInt64) = (0, 0)
+        /// Waits for a change that may have freed room.
+        var watcher: Task<Void, Never>?
     }
 
     private struct State: Sendable {
-        var lines: [RegionID?: [Place]] = [:]
-        /// For each wait list, the `full` error of the append that joined it last; the key nil is the store's list.
-        var refusals: [RegionID?: HoldfastError] = [:]
-        var next: UInt64 = 0
+        /// The key nil is the disk's line.
+        var lines: [RegionID?: Line] = [:]
+        var arrivals: UInt64 = 0
     }
 
-    /// Identifies a waiting append: its serial number, and the region in whose wait list it is (nil for the store's).
+    /// A waiting call, and the line that it is in.
     private struct Ticket: Sendable {
-        var number: UInt64
+        var waiter: WaitList.Waiter
         var region: RegionID?
-        /// Whether the wait list was empty when the append joined it.
-        var isFirst: Bool
     }
 
+    /// How often a full disk is tried again, because nothing signals that another program has freed space.
+    private static let diskPollMilliseconds: Int64 = 250
+
+    private let store: ReplayStore
+    private let time: any TimeSource
     private let state = Lock(State())
 
-    /// The `full` error of the appends that are waiting for space in the store or in the queue of one of `regions`; nil
-    /// if no append is waiting there.
-    func refusal(of regions: [RegionID]) -> HoldfastError? {
-        state.withLock { state in
-            guard !state.lines.isEmpty else { return nil }
-            return state.refusals[nil] ?? regions.compactMap { state.refusals[$0] }.first
-        }
+    init(store: ReplayStore, time: any TimeSource) {
+        self.store = store
+        self.time = time
     }
 
-    /// Adds an append to the wait list of the region that `refusal` names, or to that of the store if it names none.
-    private func join(_ refusal: HoldfastError) -> Ticket {
-        state.withLock { state in
-            state.next += 1
-            let line = state.lines[refusal.region, default: []]
-            state.lines[refusal.region] = line + [Place(number: state.next)]
-            state.refusals[refusal.region] = refusal
-            return Ticket(number: state.next, region: refusal.region, isFirst: line.isEmpty)
-        }
-    }
-
-    /// Waits until the append with this ticket is the first in its wait list, or the task is cancelled.
-    private func turn(_ ticket: Ticket) async {
-        let (number, region) = (ticket.number, ticket.region)
-        await withTaskCancellationHandler {
-            await withCheckedContinuation { continuation in
-                let isNow = state.withLock { state -> Bool in
-                    guard !Task.isCancelled, state.lines[region]?.first?.number != number,
-                        let index = state.lines[region]?.firstIndex(where: { $0.number == number })
-                    else { return true }
-                    state.lines[region]?[index].turn = continuation
-                    return false
-                }
-                if isNow { continuation.resume() }
-            }
-        } onCancel: {
-            let turn = state.withLock { state -> CheckedContinuation<Void, Never>? in
-                guard let index = state.lines[region]?.firstIndex(where: { $0.number == number }) else { return nil }
-                return state.lines[region]?[index].turn.take()
-            }
-            turn?.resume()
-        }
-    }
-
-    private func leave(_ ticket: Ticket) {
-        let (number, region) = (ticket.number, ticket.region)
-        let next = state.withLock { state -> CheckedContinuation<Void, Never>? in
-            state.lines[region]?.removeAll { $0.number == number }
-            guard state.lines[region]?.isEmpty == false else {
-                state.lines[region] = nil
-                state.refusals[region] = nil
-                return nil
-            }
-            return state.lines[region]?[0].turn.take()
-        }
-        next?.resume()
-    }
-
-    /// Retries `append` whenever space is freed, until it succeeds, fails for another reason, or times out.
+    /// Repeats `attempt` whenever room is freed, until it succeeds, fails for another reason, or times out.
     ///
-    /// `full` is the error that made this append wait: its own, or that of the appends already waiting. On a timeout,
-    /// the latest such error is thrown. `regions` are the regions to which it appends.
-    func retry<Value: Sendable>(
-        after full: HoldfastError,
-        of regions: [RegionID],
+    /// The timeout begins with the first refusal, and throws the latest one. `bytes` is the size of the writes.
+    func append(
+        to regions: [RegionID],
+        bytes: @autoclosure () -> Int,
         within milliseconds: Int64,
-        _ time: any TimeSource,
-        _ signal: QueueSignal,
-        _ append: @escaping @Sendable () async throws(HoldfastError) -> Value
-    ) async throws(HoldfastError) -> Value {
-        let last = Lock(full)
-        let ticket = join(full)
-        let result = await withTaskGroup(of: Result<Value, HoldfastError>?.self) { group in
-            group.addTask { await self.retry(ticket, last, regions, signal, append) }
+        _ attempt: @escaping Attempt
+    ) async throws(HoldfastError) -> [AppendReceipt] {
+        let (number, blocking) = state.withLock { state -> (UInt64, [RegionID?]) in
+            state.arrivals += 1
+            guard !state.lines.isEmpty else { return (state.arrivals, []) }
+            return (state.arrivals, ([nil] + regions).filter { state.lines[$0]?.list.isBlocking == true })
+        }
+        var ticket: Ticket
+        if let region = blocking.first {
+            ticket = join(WaitList.Waiter(number: number, bytes: bytes()), region)
+            if let receipts = try await takeTurn(&ticket, attempt) { return receipts }
+        } else {
+            do throws(HoldfastError) {
+                return try await attempt(nil)
+            } catch {
+                guard error.isWantOfRoom else { throw error }
+                ticket = join(WaitList.Waiter(number: number, bytes: bytes(), refusal: error), error.region)
+            }
+        }
+        return try await retry(ticket, within: milliseconds, attempt)
+    }
+
+    private func retry(_ ticket: Ticket, within milliseconds: Int64, _ attempt: @escaping Attempt)
+        async throws(HoldfastError) -> [AppendReceipt]
+    {
+        let result = await withTaskGroup(of: Result<[AppendReceipt], HoldfastError>?.self) { group in
+            group.addTask { await self.retryUntilCancelled(ticket, attempt) }
             group.addTask {
-                // This task is the timeout. If the retrying task ends first, this sleep is cancelled and its result is
-                // ignored.
-                try? await time.sleep(milliseconds: milliseconds)
+                try? await self.time.sleep(milliseconds: milliseconds)
                 return nil
             }
             let first = await group.next() ?? nil
             group.cancelAll()
             if let first { return first }
-            // The timeout has expired, but the retrying task may have succeeded at the last moment, so wait for its
-            // result.
-            let second = await group.next() ?? nil
-            return second ?? .failure(last.withLock { $0 })
+            // The timeout has expired, but the last attempt may still succeed, so wait for its result.
+            return await group.next().flatMap { $0 } ?? .failure(Self.cancelled)
         }
-        // Only `cancelled` and `full` need translating: return a success, and throw any other error unchanged.
-        guard case .failure(let error) = result, error.code == .cancelled || error.code == .full else {
-            return try result.get()
+        if case .failure(let error) = result, error.isWantOfRoom {
+            guard !Task.isCancelled else { throw Self.cancelled }
+            store.countRefusedCall()
         }
-        guard !Task.isCancelled else {
-            throw HoldfastError(
-                code: .cancelled,
-                message: "The task was cancelled while it waited for space in a queue. None of its writes were queued."
-            )
-        }
-        // A timeout cancels the running attempt. Report that as a full queue, not as a cancellation.
-        throw error.code == .full ? error : last.withLock { $0 }
+        return try result.get()
     }
 
-    /// Repeats `append`, waiting before each retry in the list of the queue that was full; nil if the task is
-    /// cancelled.
-    private func retry<Value: Sendable>(
-        _ first: Ticket,
-        _ last: Lock<HoldfastError>,
-        _ regions: [RegionID],
-        _ signal: QueueSignal,
-        _ append: @Sendable () async throws(HoldfastError) -> Value
-    ) async -> Result<Value, HoldfastError>? {
-        var ticket = first
-        defer { leave(ticket) }
-        await turn(ticket)
-        while !Task.isCancelled {
-            let version = signal.version(of: nil)
-            let versions = regions.map { signal.version(of: $0) }
-            let refusal: HoldfastError
+    /// Takes turns until the call has a result; after a cancellation, that is its latest refusal.
+    private func retryUntilCancelled(_ ticket: Ticket, _ attempt: Attempt) async
+        -> Result<[AppendReceipt], HoldfastError>
+    {
+        var ticket = ticket
+        while true {
             do throws(HoldfastError) {
-                return .success(try await append())
+                if let receipts = try await takeTurn(&ticket, attempt) { return .success(receipts) }
             } catch {
-                guard error.isWantOfRoom else { return .failure(error) }
-                refusal = error
-            }
-            last.withLock { $0 = refusal }
-            guard !signal.isEnded else { return .failure(refusal) }
-            if refusal.region != ticket.region {
-                // A different queue is full now. Leave the old wait list, so that its next append can retry, and join
-                // the list of the full queue.
-                leave(ticket)
-                ticket = join(refusal)
-                if !ticket.isFirst {
-                    await turn(ticket)
-                    continue
-                }
-            }
-            // If one queue's own limit was reached, wait for that queue to change. If a limit on all queues together
-            // was reached, any queue can free space, so wait for a change in any of them.
-            if !refusal.isOfTotal, let index = regions.firstIndex(where: { $0 == refusal.region }) {
-                await signal.wait(for: regions[index], after: versions[index])
-            } else {
-                await signal.wait(for: nil, after: version)
+                return .failure(error.code == .cancelled ? ticket.waiter.refusal ?? error : error)
             }
         }
-        return nil
     }
-}
 
-extension HoldfastError {
-    /// Whether the limit that was reached is a total limit, which applies to all queues together.
-    fileprivate var isOfTotal: Bool { field?.hasPrefix("total.") == true }
+    /// Waits for the call's turn, and tries it once.
+    ///
+    /// Returns nil if there was no room. With any other outcome, the call has left its line.
+    private func takeTurn(_ ticket: inout Ticket, _ attempt: Attempt) async throws(HoldfastError) -> [AppendReceipt]? {
+        let current = ticket
+        do throws(HoldfastError) {
+            let receipts = try await attempt(try await waitForTurn(current))
+            leave(current)
+            return receipts
+        } catch {
+            guard error.isWantOfRoom else {
+                leave(current)
+                throw error
+            }
+            ticket.waiter.refusal = error
+            if error.region == current.region {
+                update(current.region) { $0.endTurn(of: current.waiter.number, refusal: error) }
+            } else {
+                ticket = join(ticket.waiter, error.region)
+                leave(current)
+            }
+            return nil
+        }
+    }
+
+    private func waitForTurn(_ ticket: Ticket) async throws(HoldfastError) -> AppendRound.Turn {
+        while !Task.isCancelled {
+            let version = ticket.waiter.wakeUps.version(of: nil)
+            if let turn = state.withLock({ $0.lines[ticket.region]?.list.turns[ticket.waiter.number] }) { return turn }
+            await ticket.waiter.wakeUps.wait(for: nil, after: version)
+        }
+        throw Self.cancelled
+    }
+
+    private func join(_ waiter: WaitList.Waiter, _ region: RegionID?) -> Ticket {
+        update(region) { $0.insert(waiter) }
+        return Ticket(waiter: waiter, region: region)
+    }
+
+    private func leave(_ ticket: Ticket) { update(ticket.region) { $0.remove(ticket.waiter.number) }?.release() }
+
+    /// Changes a wait list, and then starts its next round if one is due.
+    private func update<Value: Sendable>(_ region: RegionID?, _ change: (inout WaitList) -> Value) -> Value {
+        let (value, selected) = state.withLock { state in
+            // Take the line out of the dictionary, so that changing it does not copy its list.
+            var line = state.lines.removeValue(forKey: region) ?? Line()
+            let value = change(&line.list)
+            let selected = advance(&line, of: region)
+            if line.list.first != nil { state.lines[region] = line }
+            return (value, selected)
+        }
+        for waiter in selected { waiter.wakeUps.wakeAll() }
+        return value
+    }
+
+    /// Starts a round unless one is running, and returns the calls that are in it.
+    private func advance(_ line: inout Line, of region: RegionID?) -> [WaitList.Waiter] {
+        guard line.list.turns.isEmpty else { return [] }
+        if line.list.isRetryDue {
+            line.watcher.take()?.cancel()
+            line.versions = (store.signal.version(of: region), store.signal.version(of: nil))
+        } else if line.watcher == nil {
+            let queue = line.list.first?.refusal?.fullQueue
+            let version = queue == nil ? line.versions.all : line.versions.queue
+            line.watcher = Task { await watch(queue, after: version, for: region) }
+        }
+        return line.list.startRound(in: store)
+    }
+
+    /// Lets the line of `region` retry once `queue` has changed, or any queue if that is nil.
+    private func watch(_ queue: RegionID?, after version: UInt64, for region: RegionID?) async {
+        if region == nil {
+            await store.signal.wait(for: nil, after: version, atMost: Self.diskPollMilliseconds, by: SystemTime())
+        } else {
+            await store.signal.wait(for: queue, after: version)
+        }
+        if !Task.isCancelled { update(region) { $0.isRetryDue = true } }
+    }
+
+    private static let cancelled = HoldfastError(
+        code: .cancelled,
+        message: "The task was cancelled while it waited for space in a queue. None of its writes were queued."
+    )
 }

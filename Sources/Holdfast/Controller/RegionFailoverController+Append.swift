@@ -166,7 +166,7 @@ extension RegionFailoverController {
             )
         }
         let (store, clock) = (store, clock)
-        let append = { @Sendable (earlier: HoldfastError?) async throws(HoldfastError) -> [AppendReceipt] in
+        let attempt = { @Sendable (turn: AppendRound.Turn?) async throws(HoldfastError) -> [AppendReceipt] in
             try await store.append(
                 writes,
                 new: new,
@@ -174,32 +174,15 @@ extension RegionFailoverController {
                 ifEpoch: ifEpoch,
                 at: clock.now,
                 waits: true,
-                behind: earlier,
+                turn: turn,
                 requeue: requeue
             )
         }
-        let refusal: HoldfastError
-        do throws(HoldfastError) {
-            // If earlier appends are waiting for space, pass their error to the store. This attempt then succeeds only
-            // if it needs no space, which keeps the FIFO order.
-            return try await append(line.refusal(of: regions))
-        } catch {
-            guard error.isWantOfRoom else { throw error }
-            refusal = error
-        }
-        do throws(HoldfastError) {
-            return try await line.retry(
-                after: refusal,
-                of: regions,
-                within: waitMilliseconds,
-                clock.source,
-                store.signal
-            ) {
-                () async throws(HoldfastError) in try await append(nil)
-            }
-        } catch {
-            if error.isWantOfRoom { store.countRefusedCall() }
-            throw error
-        }
+        return try await line.append(
+            to: regions,
+            bytes: writes.reduce(0) { $0 + $1.rawBytes } + new.reduce(0) { $0 + $1.rawBytes },
+            within: waitMilliseconds,
+            attempt
+        )
     }
 }

@@ -19,7 +19,7 @@ public final class RegionFailoverController: Sendable {
     let store: ReplayStore
     let failover: FailoverState
     let clock: ControllerClock
-    let line = AppendLine()
+    let line: AppendLine
     let gauges = QueueGauges()
     let board = ConsumerRegistry()
     let lastOut = ShutdownRefCount()
@@ -31,6 +31,7 @@ public final class RegionFailoverController: Sendable {
         self.store = store
         self.failover = failover
         self.clock = clock
+        line = AppendLine(store: store, time: clock.source)
         leases = LeaseTracker(clock.source)
         guard store.options.listens else { return }
         let data = store.path + "/" + DataFile.name

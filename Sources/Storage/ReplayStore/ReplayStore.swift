@@ -279,9 +279,8 @@ package final class ReplayStore: Sendable {
     /// Atomically queues `writes` for all of `regions`.
     ///
     /// Pass `new` in place of `writes` to have the store assign the identities. Set `waits` if the caller retries when
-    /// the queue is full, so that this attempt is not counted as a rejection. If earlier calls are still waiting for
-    /// capacity, `behind` is the error to throw when this call needs capacity too, which keeps it from overtaking them.
-    /// `requeue` is set for writes that have been in a queue before.
+    /// the queue is full, so that this attempt is not counted as a rejection. `turn` is the call's place among those
+    /// that wait for capacity. `requeue` is set for writes that have been in a queue before.
     ///
     /// - Returns: A receipt for each region, in the order given, once the writes are durable.
     package func append(
@@ -291,7 +290,7 @@ package final class ReplayStore: Sendable {
         ifEpoch: UInt64?,
         at now: Timestamp,
         waits: Bool = false,
-        behind: HoldfastError? = nil,
+        turn: AppendRound.Turn? = nil,
         requeue: Requeue? = nil
     ) async throws(HoldfastError) -> [AppendReceipt] {
         try checkProcess()
@@ -304,11 +303,12 @@ package final class ReplayStore: Sendable {
             codec: codec,
             level: options.compressionLevel,
             waits: waits,
-            behind: behind,
+            turn: turn,
             requeue: requeue
         )
         let response = await withTaskCancellationHandler {
             await WaitingTask<GroupCommit.Completion>.wait { waiting in
+                if let turn = call.turn { return turn.submit(call, waiting) }
                 let error = groupCommit.submit(bytes: call.bytes) { $0.appends.add(call, waiting) }
                 if let error { waiting.wake(with: GroupCommit.Completion(outcome: .refused(error))) }
                 // If the task was cancelled before `submit`, the cancellation handler found no call to remove.
@@ -338,7 +338,7 @@ package final class ReplayStore: Sendable {
     /// Increments the metric of refused calls for an append that was rejected after a wait, or by the replicated log.
     package func countRefusedCall() { StoreMetrics().refusedCall() }
 
-    private func cancel(_ call: AppendCall) {
+    func cancel(_ call: AppendCall) {
         call.isCancelled.store(true, ordering: .releasing)
         guard let waiting = groupCommit.cancel(call) else { return }
         let error = HoldfastError(

@@ -29,12 +29,11 @@ package final class AppendCall: Sendable {
     let single: [OutstandingWrite]
     /// Whether the caller retries when the queue is full, in which case the attempt is not counted as a rejection.
     let waits: Bool
-    /// The error to throw if this append needs queue capacity for which earlier appends are already waiting, so that it
-    /// does not overtake them; nil if no append is waiting.
-    let behind: HoldfastError?
+    /// The append's place among those that wait for queue capacity; nil if it is not in a wait list.
+    let turn: AppendRound.Turn?
     /// What to record about the writes if they have been in a queue before; otherwise nil.
     let requeue: Requeue?
-    /// Whether the append has one new write for one region, and no earlier append is waiting for queue capacity.
+    /// Whether the append has one new write for one region, and is not in a wait list.
     let isSingle: Bool
     /// An upper bound on the bytes that the call occupies in one queue on disk.
     let storedBytesMax: Int
@@ -64,16 +63,16 @@ package final class AppendCall: Sendable {
         codec: FrameCodec,
         level: Int,
         waits: Bool = false,
-        behind: HoldfastError? = nil,
+        turn: AppendRound.Turn? = nil,
         requeue: Requeue? = nil
     ) throws(HoldfastError) {
         precondition(writes.isEmpty || new.isEmpty, "a call has writes with identities, or without, but not both")
         self.new = new
         self.requeue = requeue
         (self.regions, self.ifEpoch, self.enqueuedAt) = (regions, ifEpoch, enqueuedAt)
-        (self.waits, self.behind, duplicateRule) = (waits, behind, .comparedIfHeld)
+        (self.waits, self.turn, duplicateRule) = (waits, turn, .comparedIfHeld)
         let hasOneWrite = writes.count + new.count == 1 && regions.count == 1
-        isSingle = hasOneWrite && behind == nil && requeue == nil
+        isSingle = hasOneWrite && turn == nil && requeue == nil
         if new.isEmpty {
             let rawBytes = try CheckedWrites.checkSizes(writes, to: regions)
             if hasOneWrite {
@@ -140,7 +139,7 @@ package final class AppendCall: Sendable {
         }
         writes = try CheckedWrites(prepared, to: regions)
         (self.regions, self.ifEpoch, self.enqueuedAt) = (regions, ifEpoch, enqueuedAt)
-        (self.frames, new, single, waits, behind) = (prepared, [], [], false, nil)
+        (self.frames, new, single, waits, turn) = (prepared, [], [], false, nil)
         (isSingle, storedBytesMax) = (false, Self.storedBytesMax(prepared))
         self.duplicateRule = duplicateRule
         requeue = nil

@@ -142,8 +142,9 @@ extension StoreTransaction {
     /// An error for a call that can never fit takes precedence over the others, so that the caller does not wait in
     /// vain.
     private mutating func findRoom(_ call: AppendCall, _ admissions: inout [Admission]) throws(HoldfastError) {
-        guard !core.hasRoomForAll || call.behind != nil, admissions.contains(where: { $0.accepted > 0 }) else { return }
-        var refusal = call.behind ?? core.spaceRefusal
+        guard !core.hasRoomForAll || call.turn != nil, admissions.contains(where: { $0.accepted > 0 }) else { return }
+        let earlierRefusal = call.turn?.earlierRefusal(in: call.regions)
+        var refusal = earlierRefusal ?? core.spaceRefusal
         for index in admissions.indices where admissions[index].accepted > 0 {
             admissions[index].bytes = bytesMax(call, without: admissions[index].duplicates)
             do throws(HoldfastError) {
@@ -167,7 +168,10 @@ extension StoreTransaction {
             guard error.isWantOfRoom else { throw error }
             refusal = refusal ?? error
         }
-        if let refusal { throw refusal }
+        if let refusal {
+            if earlierRefusal == nil { call.turn?.recordRefusal(refusal) }
+            throw refusal
+        }
         for index in admissions.indices where !total.isEmpty {
             guard let more = total[admissions[index].queue.region] else { continue }
             if let entries = more.entriesAtMost { admissions[index].excess.keep(entries: entries) }

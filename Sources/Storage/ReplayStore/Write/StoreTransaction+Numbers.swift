@@ -21,7 +21,7 @@ extension StoreTransaction {
             codec: core.codec,
             level: core.options.compressionLevel,
             waits: call.waits,
-            behind: call.behind
+            turn: call.turn
         )
     }
 
