@@ -282,14 +282,14 @@ package final class ControlSession: Sendable {
             guard loans[region]?.interrupts != interrupts else { return }
             loans[region] = try target.board.lend(region, interrupts: interrupts, target.signal)
         }
-        let end = target.source.elapsedMilliseconds + wait
+        let deadline = Deadline(after: wait, on: target.source.polling)
         while true {
             let version = target.signal.version(of: region)
             try target.store.checkUsable()
             if !interrupts { try target.store.checkClaim(region) }
             var head = try await target.readHead(region, from: from, entriesMax: max(1, entries), bytesMax: bytes)
             if entries == 0 || !interrupts && target.board.isInterrupted(region) { head.entries = QueueEntries() }
-            let left = end - target.source.elapsedMilliseconds
+            let left = deadline.millisecondsLeft
             guard head.entries.isEmpty, left > 0, !Task.isCancelled else {
                 let sent = SentBatch(queue: head.queue, entries: UInt32(head.entries.count), goneBefore: head.gone)
                 let members: JSONFields = ["region": region, "epoch": target.store.epoch, "batch": sent.members]

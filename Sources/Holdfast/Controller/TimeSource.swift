@@ -7,7 +7,9 @@ private import Synchronization
 /// The source of a controller's time.
 ///
 /// It also times the controller's replay, its changes of the primary, and its ``RegionService`` or
-/// ``ReplicatedDatabase``. The timeouts of sockets and the measurements of disks use the system's clocks.
+/// ``ReplicatedDatabase``. Except in the replay, their polling and their timeouts also follow the system's clock, so
+/// they continue while a test has stopped this one. Leases expire only by this source. The timeouts of sockets and the
+/// measurements of disks use the system's clocks.
 public protocol TimeSource: Sendable {
     /// The wall clock, in milliseconds since 1970 UTC.
     ///
@@ -56,24 +58,6 @@ extension TimeSource {
             defer { group.cancelAll() }
             return try await group.next() ?? nil
         }
-    }
-}
-
-extension TimeSource {
-    /// This source, with sleeps that also end once their duration has passed on the system's clock.
-    ///
-    /// Use it for loops that poll or retry. What they wait for can happen while a test has stopped the clock.
-    package var polling: any TimeSource { self is SystemTime || self is PollingTime ? self : PollingTime(source: self) }
-}
-
-private struct PollingTime: TimeSource {
-    let source: any TimeSource
-
-    var wallMilliseconds: Int64 { source.wallMilliseconds }
-    var elapsedMilliseconds: Int64 { source.elapsedMilliseconds }
-
-    func sleep(milliseconds: Int64) async throws {
-        _ = try await source.run(within: milliseconds) { try await SystemTime().sleep(milliseconds: milliseconds) }
     }
 }
 

@@ -53,10 +53,10 @@ extension ControlTarget {
 
     /// Long-polls for the primary: returns once the epoch exceeds `epoch`, or when the timeout expires.
     package func lead(after epoch: UInt64?, within milliseconds: Int64) async throws(HoldfastError) -> Lead {
-        let end = source.elapsedMilliseconds + milliseconds
+        let deadline = Deadline(after: milliseconds, on: source.polling)
         while true {
             let version = leases.promotions.version(of: nil)
-            let (lead, left) = (Lead(try present()), end - source.elapsedMilliseconds)
+            let (lead, left) = (Lead(try present()), deadline.millisecondsLeft)
             // Compare with `<=`, because a lagging replica can have a lower epoch than the caller has seen.
             guard let epoch, lead.epoch <= epoch, left > 0, !Task.isCancelled else { return lead }
             // Only a standalone controller signals its promotions, so a replica polls at short intervals.

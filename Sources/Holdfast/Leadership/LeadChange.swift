@@ -18,8 +18,8 @@ package struct LeadChange {
     private let target: any ControlTarget
     private let cause: LeadCause?
     private let report: (LeadProgress) -> Void
-    /// The latest progress, and when `report` was last called, on the controller's monotonic clock.
-    private var reported: (progress: LeadProgress, at: Int64)?
+    /// The latest progress, and when `report` is called again if the stage stays the same.
+    private var reported: (progress: LeadProgress, next: Deadline)?
 
     /// Prepares a failover or switchover on the controller `target`; nothing happens until it is run.
     ///
@@ -32,6 +32,9 @@ package struct LeadChange {
     ) {
         (self.target, self.cause, report) = (target, cause, progress)
     }
+
+    /// The clock for polling and for giving up; the wait for the leases uses only the controller's own.
+    private var time: any TimeSource { target.source.polling }
 
     private var caller: String {
         cause.map { $0.caller + ($0.reason.isEmpty ? "" : ", because: \($0.reason)") } ?? "a call"
@@ -160,19 +163,21 @@ package struct LeadChange {
     /// This keeps the later write outage short. It throws if neither the lag nor the queue shrinks for `within`
     /// milliseconds.
     private mutating func catchUp(_ region: RegionID, _ ifEpoch: UInt64?, within: Int64) async throws(HoldfastError) {
-        var best = (age: Int64.max, entries: UInt64.max, at: target.source.elapsedMilliseconds)
+        var best = (age: Int64.max, entries: UInt64.max)
+        var deadline = Deadline(after: within, on: time)
         var machine = try await target.newest()
         while true {
             try deciding { () throws(FailoverError) in try machine.checkEpoch(ifEpoch) }
             var progress = LeadProgress(stage: .catchingUp, primary: machine.actingPrimary)
             try await poll(at: region, machine, &progress)
-            let (queue, now) = (progress.behind, target.source.elapsedMilliseconds)
+            let queue = progress.behind
             if queue.oldestMilliseconds < Self.behindMilliseconds { return }
-            if queue.oldestMilliseconds < best.age || queue.entries < best.entries {
-                best = (min(best.age, queue.oldestMilliseconds), min(best.entries, queue.entries), now)
-            }
             note(progress)
-            guard now - best.at <= within else { throw late(region, within) }
+            if queue.oldestMilliseconds < best.age || queue.entries < best.entries {
+                best = (min(best.age, queue.oldestMilliseconds), min(best.entries, queue.entries))
+                deadline = Deadline(after: within, on: time)
+            }
+            guard deadline.millisecondsLeft >= 0 else { throw late(region, within) }
             guard await pause() else { throw Self.cancelled }
             machine = try target.present()
         }
@@ -183,7 +188,7 @@ package struct LeadChange {
     {
         let start = target.source.elapsedMilliseconds
         // The time at which to give up, set once the leases have expired.
-        var end: Int64?
+        var deadline: Deadline?
         while true {
             let machine = try target.present()
             guard let closing = machine.leases.closing, closing.number == number else {
@@ -204,8 +209,8 @@ package struct LeadChange {
                 }
             }
             note(progress)
-            if !isWaiting { end = end ?? target.source.elapsedMilliseconds + within }
-            guard target.source.elapsedMilliseconds <= end ?? .max else { throw late(region, within) }
+            if !isWaiting { deadline = deadline ?? Deadline(after: within, on: time) }
+            guard deadline?.millisecondsLeft ?? 0 >= 0 else { throw late(region, within) }
             guard await pause() else { throw Self.cancelled }
         }
     }
@@ -247,14 +252,16 @@ package struct LeadChange {
     }
 
     private mutating func note(_ progress: LeadProgress) {
-        let now = target.source.elapsedMilliseconds
-        let isDue = reported.map { $0.progress.stage != progress.stage || now - $0.at >= 1000 } ?? true
-        reported = (progress, isDue ? now : reported?.at ?? now)
-        if isDue { report(progress) }
+        if let reported, reported.progress.stage == progress.stage, !reported.next.isReached {
+            self.reported = (progress, reported.next)
+        } else {
+            reported = (progress, Deadline(after: 1000, on: time))
+            report(progress)
+        }
     }
 
     /// Sleeps for one polling interval; returns false if the task is cancelled.
-    private func pause() async -> Bool { (try? await target.source.polling.sleep(milliseconds: 5)) != nil }
+    private func pause() async -> Bool { (try? await time.sleep(milliseconds: 5)) != nil }
 
     private func late(_ region: RegionID, _ within: Int64) -> HoldfastError {
         guard let progress = reported?.progress else { preconditionFailure("a wait ended without reporting progress") }

@@ -146,11 +146,11 @@ public final class LeadKeeper: Sendable {
     }
 
     private func begin(within milliseconds: Int64) async throws -> UInt64 {
-        let start = time.elapsedMilliseconds
+        let deadline = Deadline(after: milliseconds, on: time)
         while true {
             let version = responses.version(of: region)
             if let epoch = begin() { return epoch }
-            let (state, left) = (state.withLock { $0 }, max(0, milliseconds) - (time.elapsedMilliseconds - start))
+            let (state, left) = (state.withLock { $0 }, deadline.millisecondsLeft)
             let isElsewhere = state.response.map { $0.lead.region != region && $0.closing == nil } ?? false
             guard left > 0, !isElsewhere, !Task.isCancelled else { throw refusal(state) }
             await responses.wait(for: region, after: version, atMost: min(left, 60_000), by: time)

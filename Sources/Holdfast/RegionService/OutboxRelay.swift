@@ -47,13 +47,12 @@ final class OutboxRelay: RegionWorker {
 
     func work() async {
         let outage = LogThrottle()
-        var auditAt = time.elapsedMilliseconds
+        var nextAudit = Deadline(after: 0, on: time)
         while !Task.isCancelled {
             let (version, isLast) = (stop.wakeUps.version(of: nil), stop.wakeUps.isEnded)
-            if time.elapsedMilliseconds >= auditAt {
+            if nextAudit.isReached {
                 let isAudited = await audit()
-                auditAt =
-                    time.elapsedMilliseconds + (isAudited ? Self.auditMilliseconds : Self.failedAuditMilliseconds)
+                nextAudit = Deadline(after: isAudited ? Self.auditMilliseconds : Self.failedAuditMilliseconds, on: time)
             }
             do {
                 let hasMoved = try await relay()

@@ -22,7 +22,7 @@ extension RegionReplay {
     {
         let (target, response) = (try walTarget(), Lock<WALResponse?>(nil))
         let entries = try batch.entries.map(\.write).map(WALEntry.init)
-        await samples.waitOutHold(of: region, by: queues.source)
+        await samples.waitOutHold(of: region, by: queues.source.polling)
         let check = samples.check(for: region, reaching: entries.last?.position.index ?? 0)
         var delivery = WALDelivery(to: region, log: wal.id, .entries(entries))
         delivery.check = check?.sample

@@ -201,9 +201,10 @@ public final class ReplicatedDatabase: Sendable {
         try RequestTable.check(request)
         try OutstandingWrite.checkSizes(key: write.key, value: write.value)
         // Cap the timeout at one day, so that computing a deadline from it cannot overflow.
-        let (start, timeout) = (connection.time.elapsedMilliseconds, min(max(0, timeoutMilliseconds), 86_400_000))
+        let timeout = min(max(0, timeoutMilliseconds), 86_400_000)
+        let deadline = Deadline(after: timeout, on: connection.time)
         return try await service.write(waitMilliseconds: timeout) { _ in
-            let left = timeout - (connection.time.elapsedMilliseconds - start)
+            let left = deadline.millisecondsLeft
             return try await writer.submit(WALRequest(request, write, time: connection.time), within: left)
         }
     }

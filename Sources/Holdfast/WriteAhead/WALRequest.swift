@@ -19,7 +19,7 @@ final class WALRequest: Sendable {
         var abort: Abort?
         var mustRunFirst = false
         var wasApplied = false
-        var backoff: (error: any Error, milliseconds: Int64, until: Int64)?
+        var backoff: (error: any Error, milliseconds: Int64, end: Deadline)?
     }
 
     private static let backoffMilliseconds: ClosedRange<Int64> = 10...1000
@@ -59,15 +59,15 @@ final class WALRequest: Sendable {
 
     /// The last transient error of the request.
     var transientError: (any Error)? { state.withLock { $0.backoff?.error } }
-    /// The time before which the request is not attempted again.
-    var dueAt: Int64 { state.withLock { $0.backoff?.until } ?? 0 }
+    /// The time until the request may be attempted again; at most 0 if it is due.
+    var millisecondsUntilDue: Int64 { state.withLock { $0.backoff?.end }?.millisecondsLeft ?? 0 }
 
     /// Starts an exponential backoff after a transient error, during which other requests go ahead.
     func postpone(after error: any Error) {
         let range = Self.backoffMilliseconds
         state.withLock { state in
             let milliseconds = state.backoff.map { min(2 * $0.milliseconds, range.upperBound) } ?? range.lowerBound
-            state.backoff = (error, milliseconds, time.elapsedMilliseconds + milliseconds)
+            state.backoff = (error, milliseconds, Deadline(after: milliseconds, on: time))
         }
     }
 

@@ -104,11 +104,10 @@ final class WALWriter: RegionWorker {
     }
 
     private func takeBatch(_ requestsMax: Int) -> [WALRequest] {
-        let now = time.elapsedMilliseconds
-        return waiting.withLock { waiting in
+        waiting.withLock { waiting in
             var (batch, bytes): ([WALRequest], Int) = ([], 0)
             waiting = waiting.filter { request in
-                guard batch.count < requestsMax, request.dueAt <= now else { return true }
+                guard batch.count < requestsMax, request.millisecondsUntilDue <= 0 else { return true }
                 bytes += request.write.rawBytes
                 guard batch.isEmpty || bytes <= Self.bytesMax else { return true }
                 if request.beginAttempt() { batch.append(request) }
@@ -120,10 +119,10 @@ final class WALWriter: RegionWorker {
 
     /// Returns when a request arrives, or the backoff of a postponed one ends.
     private func waitForRequests(after version: UInt64) async {
-        guard let due = waiting.withLock({ $0.map(\.dueAt).min() }) else {
+        guard let left = waiting.withLock({ $0.map(\.millisecondsUntilDue).min() }) else {
             return await stop.wakeUps.wait(for: nil, after: version)
         }
-        await stop.wakeUps.wait(for: nil, after: version, atMost: due - time.elapsedMilliseconds, by: time)
+        await stop.wakeUps.wait(for: nil, after: version, atMost: left, by: time)
     }
 
     // MARK: One transaction

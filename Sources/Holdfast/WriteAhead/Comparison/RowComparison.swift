@@ -21,11 +21,12 @@ struct RowComparison {
 
     private let replay: RegionReplay
     private let target: any ControlTarget
-    private var dueAt: Int64 = 0
-    private var savedAt: Int64 = 0
+    private var nextSample: Deadline?
+    private var sinceSave: Stopwatch?
     private var attempts = 0
 
     private var exchange: SampleExchange { target.board.samples }
+    private var time: any TimeSource { target.source.polling }
 
     /// Compares until the task is cancelled.
     static func run(_ replay: RegionReplay) async {
@@ -40,7 +41,7 @@ struct RowComparison {
                 // The replays report the errors of the store, and the next step tries again.
                 isUrgent = (try? await target.board.samples.turn.with { try await comparison.step() }) ?? false
             }
-            if !isUrgent { try? await target.source.polling.sleep(milliseconds: 200) }
+            if !isUrgent { try? await comparison.time.sleep(milliseconds: 200) }
         }
     }
 
@@ -54,8 +55,8 @@ struct RowComparison {
         }
         guard let wal, wal.head != nil else { return false }
         var pass = currentPass(stored)
-        guard target.source.elapsedMilliseconds >= dueAt else { return false }
-        dueAt = target.source.elapsedMilliseconds + Self.pauseMilliseconds.lowerBound
+        guard nextSample?.isReached ?? true else { return false }
+        nextSample = Deadline(after: Self.pauseMilliseconds.lowerBound, on: time)
         var report = stored
         let (regions, peers) = (Set(queues.map(\.region)), exchange.peers)
         // Nothing could clear the findings about a region that has left the deployment or the comparison.
@@ -76,12 +77,12 @@ struct RowComparison {
                 pass.record(samples, like: primary, of: regions, in: &report, now: target.now)
                 let pause = Self.pauseFactor * Int64(samples.values.map(\.milliseconds).max() ?? 0)
                 let bounded = min(max(pause, Self.pauseMilliseconds.lowerBound), Self.pauseMilliseconds.upperBound)
-                dueAt = pass.urgentFor == nil ? target.source.elapsedMilliseconds + bounded : 0
+                nextSample = pass.urgentFor == nil ? Deadline(after: bounded, on: time) : nil
             }
         }
         try await save(report, over: stored, isUrgent: pass.urgentFor != nil)
         exchange.pass.withLock { $0 = pass }
-        return dueAt == 0
+        return nextSample == nil
     }
 
     /// The pass in progress, or a new one if an operator or a lost transaction calls for it.
@@ -91,7 +92,7 @@ struct RowComparison {
         guard pass.urgentFor == nil,
             exchange.isUrgent.withLock({ Swift.exchange(&$0, with: false) }) || report.requested > report.verified
         else { return pass }
-        (pass, dueAt) = (ComparisonPass(urgentFor: report.requested), 0)
+        (pass, nextSample) = (ComparisonPass(urgentFor: report.requested), nil)
         exchange.pass.withLock { $0 = pass }
         return pass
     }
@@ -120,7 +121,7 @@ struct RowComparison {
         var request = WALDelivery(to: replay.region, log: log, .read)
         let milliseconds = pass.urgentFor == nil ? Self.sampleMilliseconds : Self.urgentSampleMilliseconds
         request.scan = RowScan(cursor: pass.cursor, milliseconds: milliseconds, ends: pass.ends)
-        let samples = await exchange.collect(from: others, waking: target.signal, by: target.source) {
+        let samples = await exchange.collect(from: others, waking: target.signal, by: time) {
             try? await replay.exchange(request)?.sample
         }
         return samples.map { $0.others.merging([replay.region: $0.primary]) { $1 } } ?? [:]
@@ -133,10 +134,10 @@ struct RowComparison {
                 stored.differences, stored.uncompared, stored.skipped
             )
             || report.verified != stored.verified || report.lastPass?.missed != stored.lastPass?.missed
-        let now = target.source.elapsedMilliseconds
-        guard isNews || report != stored && now - savedAt >= (isUrgent ? 500 : 60_000) else { return }
+        let isDue = sinceSave.map { $0.milliseconds >= (isUrgent ? 500 : 60_000) } ?? true
+        guard isNews || report != stored && isDue else { return }
         try await target.execute(.wal(.compared(report)))
-        savedAt = now
+        sinceSave = Stopwatch(time)
         var known = Set(stored.differences.map { [$0.region.rawValue, $0.table] })
         for difference in report.differences
         where known.insert([difference.region.rawValue, difference.table]).inserted {

@@ -20,7 +20,7 @@ final class SampleExchange: Sendable {
     private struct State: Sendable {
         var peers: [RegionID: Peer] = [:]
         var round: UInt64 = 0
-        var holdsUntil: Int64 = 0
+        var holdsUntil: Deadline?
         var sample: RowSample?
         var awaited: Set<RegionID> = []
         var responses: [RegionID: RowSample] = [:]
@@ -51,21 +51,20 @@ final class SampleExchange: Sendable {
     ) async
         -> (primary: RowSample, others: [RegionID: RowSample])?
     {
-        let holdsUntil = time.elapsedMilliseconds + Self.holdMilliseconds
+        let holdsUntil = Deadline(after: Self.holdMilliseconds, on: time)
         update { $0 = State(peers: $0.peers, round: $0.round + 1, holdsUntil: holdsUntil, awaited: regions) }
         defer { update { $0.awaited = [] } }
         guard let sample = await scan() else { return nil }
         update { $0.sample = sample }
         for region in regions { queues.wake(region) }
-        await wait(until: time.elapsedMilliseconds + Self.responseMilliseconds, by: time) { $0.awaited.isEmpty }
+        await wait(until: Deadline(after: Self.responseMilliseconds, on: time), by: time) { $0.awaited.isEmpty }
         return (sample, state.withLock { $0.responses })
     }
 
     /// Returns once entries may be delivered to a region.
     func waitOutHold(of region: RegionID, by time: any TimeSource) async {
-        await wait(until: state.withLock { $0.holdsUntil }, by: time) {
-            $0.sample != nil || !$0.awaited.contains(region)
-        }
+        guard let deadline = state.withLock({ $0.holdsUntil }) else { return }
+        await wait(until: deadline, by: time) { $0.sample != nil || !$0.awaited.contains(region) }
     }
 
     /// The sample to send with a message that takes a region to a log index; nil if none is due.
@@ -97,9 +96,9 @@ final class SampleExchange: Sendable {
         changes.wakeAll()
     }
 
-    private func wait(until deadline: Int64, by time: any TimeSource, _ isDone: (State) -> Bool) async {
+    private func wait(until deadline: Deadline, by time: any TimeSource, _ isDone: (State) -> Bool) async {
         while !Task.isCancelled {
-            let (version, left) = (changes.version(of: nil), deadline - time.elapsedMilliseconds)
+            let (version, left) = (changes.version(of: nil), deadline.millisecondsLeft)
             guard left > 0, !isDone(state.withLock { $0 }) else { return }
             await changes.wait(for: nil, after: version, atMost: left, by: time)
         }

@@ -17,7 +17,7 @@ final class Corruption: Sendable {
         var error: String
         var witness: Witness
         var isConfirmed: Bool
-        var foundAt: Int64
+        var nextRetest: Deadline
     }
 
     private static let retestMilliseconds: Int64 = 10_000
@@ -33,9 +33,7 @@ final class Corruption: Sendable {
     var error: String? { finding.withLock { $0?.isConfirmed == true ? $0?.error : nil } }
 
     /// Whether it is time for ``retest(on:)``.
-    var isRetestDue: Bool {
-        finding.withLock { $0?.foundAt }.map { time.elapsedMilliseconds - $0 >= Self.retestMilliseconds } ?? false
-    }
+    var isRetestDue: Bool { finding.withLock { $0?.nextRetest }?.isReached ?? false }
 
     /// Records an error of the database.
     ///
@@ -50,7 +48,7 @@ final class Corruption: Sendable {
                 error: error.summary,
                 witness: witness,
                 isConfirmed: isConfirmed,
-                foundAt: time.elapsedMilliseconds
+                nextRetest: Deadline(after: Self.retestMilliseconds, on: time)
             )
         }
     }
@@ -64,7 +62,7 @@ final class Corruption: Sendable {
         let hasPassed = try await connection.withoutCommit { try await Self.passes(witness, in: &$0) }
         let isFoundAgain = count.withLock { $0 > before }
         finding.withLock { finding in
-            finding?.foundAt = time.elapsedMilliseconds
+            finding?.nextRetest = Deadline(after: Self.retestMilliseconds, on: time)
             if isFoundAgain { finding?.isConfirmed = true } else if hasPassed { finding = nil }
         }
     }

@@ -7,9 +7,9 @@ final class DatabaseHealth: Sendable {
     private struct State: Sendable {
         var failure: String?
         var isDoubted = false
-        var committedAt: Int64?
+        var sinceCommit: Stopwatch?
         /// When the statement of Holdfast that is running now began, and after how long it counts as a failure.
-        var running: (since: Int64, limit: Int64)?
+        var running: (since: Stopwatch, limit: Int64)?
     }
 
     /// A statement of Holdfast that takes this long counts as a failure until it ends.
@@ -29,7 +29,7 @@ final class DatabaseHealth: Sendable {
     var failure: String? {
         let state = state.withLock { $0 }
         guard let running = state.running else { return state.failure }
-        let waited = time.elapsedMilliseconds - running.since
+        let waited = running.since.milliseconds
         return waited >= running.limit ? "a statement has not returned for \(waited) ms" : state.failure
     }
 
@@ -38,20 +38,20 @@ final class DatabaseHealth: Sendable {
 
     /// Whether no transaction has committed recently.
     var isIdle: Bool {
-        state.withLock { $0.committedAt }.map { time.elapsedMilliseconds - $0 >= Self.idleMilliseconds } ?? true
+        state.withLock { $0.sinceCommit }.map { $0.milliseconds >= Self.idleMilliseconds } ?? true
     }
 
     /// Runs a statement that is quick in a working database, or one that inspects the application's tables.
     func watching<Value>(isInspection: Bool = false, _ statement: () async throws -> Value) async rethrows -> Value {
         let limit = isInspection ? Self.hangMilliseconds : Self.stallMilliseconds
-        state.withLock { $0.running = (time.elapsedMilliseconds, limit) }
+        state.withLock { $0.running = (Stopwatch(time), limit) }
         defer { state.withLock { $0.running = nil } }
         return try await statement()
     }
 
     func doubt() { state.withLock { $0.isDoubted = true } }
 
-    func committed() { state.withLock { $0.committedAt = time.elapsedMilliseconds } }
+    func committed() { state.withLock { $0.sinceCommit = Stopwatch(time) } }
 
     /// Records the outcome of a probe.
     func probed(failure: String?) { state.withLock { ($0.failure, $0.isDoubted) = (failure, failure != nil) } }

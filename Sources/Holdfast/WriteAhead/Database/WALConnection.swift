@@ -13,9 +13,9 @@ final class WALConnection: Sendable {
         var engine: String?
         /// Whether a ROLLBACK has failed, so that a transaction may still be open.
         var needsRollback = false
-        /// The index of the last log entry that the database has applied, as of the last read or commit, and the time
+        /// The index of the last log entry that the database has applied, as of the last read or commit, and the age
         /// of that observation.
-        var applied: (index: UInt64, at: Int64)?
+        var applied: (index: UInt64, age: Stopwatch)?
         var lockedCursor: DatabaseCursor?
     }
 
@@ -57,8 +57,8 @@ final class WALConnection: Sendable {
         self.region = region
         self.backend = backend
         self.time = time.polling
-        health = DatabaseHealth(time)
-        corruption = Corruption(time)
+        health = DatabaseHealth(self.time)
+        corruption = Corruption(self.time)
     }
 
     /// The engine to announce to the store; nil if the database takes no part in the comparison of rows.
@@ -186,17 +186,17 @@ final class WALConnection: Sendable {
 
     /// Waits until the database has applied the log up to an index; returns the index that it has reached by then.
     func wait(for index: UInt64, atMost milliseconds: Int64) async throws -> UInt64 {
-        let start = time.elapsedMilliseconds
+        let deadline = Deadline(after: milliseconds, on: time)
         while true {
             let version = advanced.version(of: nil)
-            let (known, now) = (state.withLock { $0.applied }, time.elapsedMilliseconds)
+            let known = state.withLock { $0.applied }
             var applied = known?.index ?? 0
             // Concurrent waiters share the cached applied index, so that their polling does not compete with the writer
             // for the connection.
             let ageMax = applied >= index ? Self.trustMilliseconds : Self.pollMilliseconds
-            let left = max(0, milliseconds) - (now - start)
-            if known.map({ now - $0.at >= ageMax }) ?? true {
-                if applied < index { state.withLock { $0.applied?.at = now } }
+            let left = deadline.millisecondsLeft
+            if known.map({ $0.age.milliseconds >= ageMax }) ?? true {
+                if applied < index { state.withLock { $0.applied?.age = Stopwatch(time) } }
                 applied = try await readIndex(within: max(left, Self.pollMilliseconds)) ?? 0
             }
             guard applied < index, left > 0, !Task.isCancelled else { return applied }
@@ -221,8 +221,8 @@ final class WALConnection: Sendable {
     private func readCommitted() async throws -> DatabaseCursor {
         let statement = "SELECT \(Self.cursorColumn) FROM holdfast_position WHERE id = 1"
         let cursor = try await query(statement).first.map(Self.cursor(from:)) ?? DatabaseCursor()
-        let (index, now) = (cursor.position.index, time.elapsedMilliseconds)
-        let before = state.withLock { exchange(&$0.applied, with: (index, now)) }
+        let index = cursor.position.index
+        let before = state.withLock { exchange(&$0.applied, with: (index, Stopwatch(time))) }
         if before?.index != index { advanced.wakeAll() }
         return cursor
     }
