@@ -9,7 +9,7 @@ extension RegionFailoverController {
     /// A service can call this at each start. If the first start was killed while it was creating the store, the next
     /// one creates it again. An existing store keeps its own configuration and limits, and a warning is logged if they
     /// differ from the given ones. Use ``openOrCreate(at:applying:limits:options:time:)`` to apply the given
-    /// configuration instead.
+    /// configuration instead, and ``setLimits(_:for:)`` to change the limits.
     ///
     /// - Important: Keep the store two levels below a mount point, such as `/data/holdfast/store` for a volume at
     ///   `/data`. If the volume is not mounted, the parent is missing, and this throws `notFound` instead of creating a
@@ -31,7 +31,8 @@ extension RegionFailoverController {
         time: any TimeSource = SystemTime()
     ) async throws(HoldfastError) -> RegionFailoverController {
         let controller = try await openOrCreate(path, configuration, limits, options, time)
-        await controller.logDifferences(from: configuration, limits)
+        controller.logDifferences(from: configuration)
+        await controller.logDifferences(from: limits)
         return controller
     }
 
@@ -46,7 +47,8 @@ extension RegionFailoverController {
     ///     ``openOrCreate(at:configuration:limits:options:time:)``.
     ///   - configuration: The complete configuration. If it has no `detectorPauseAfterMilliseconds`, the default that
     ///     ``run()`` sets is kept.
-    ///   - limits: The limits of each new queue; existing queues keep theirs.
+    ///   - limits: The limits of each new queue. Existing queues keep theirs, and a warning is logged if they differ;
+    ///     change those with ``setLimits(_:for:)``.
     ///   - options: How the store is opened.
     ///   - time: The source of the controller's time.
     /// - Returns: The open controller.
@@ -66,6 +68,7 @@ extension RegionFailoverController {
             await controller.close()
             throw error
         }
+        await controller.logDifferences(from: limits)
         return controller
     }
 
@@ -116,18 +119,28 @@ extension RegionFailoverController {
         }
     }
 
-    /// Logs how the store's settings differ from the given ones.
-    private func logDifferences(from wanted: FailoverConfiguration, _ limits: QueueLimits) async {
-        var differences = configuration.differences(from: wanted)
-        if limits != .unlimited, let queues = try? await statistics() {
-            let others = queues.filter { $0.limits != limits }.map(\.region.rawValue)
-            if !others.isEmpty { differences.append("limits of \(others.joined(separator: ", "))") }
-        }
+    /// Logs the queues whose limits differ from the given ones, unless the program has given none.
+    private func logDifferences(from limits: QueueLimits) async {
+        guard limits != .unlimited, let queues = try? await statistics() else { return }
+        let regions = queues.filter { $0.limits != limits }.map(\.region.rawValue).joined(separator: ", ")
+        guard !regions.isEmpty else { return }
+        store.options.logger.warning(
+            """
+            The store keeps its own settings for the limits of existing queues, which differ from those in the \
+            program. To apply the program's, call 'setLimits(_:for:)' for each of these regions
+            """,
+            metadata: ["holdfast.path": "\(store.path)", "holdfast.differences": "limits of \(regions)"]
+        )
+    }
+
+    /// Logs how the store's configuration differs from the given one.
+    private func logDifferences(from wanted: FailoverConfiguration) {
+        let differences = configuration.differences(from: wanted)
         guard !differences.isEmpty else { return }
         store.options.logger.warning(
             """
             The store keeps its own settings, which differ from those in the program. To apply the program's, open the \
-            store with 'openOrCreate(at:applying:)', or call 'configure' and 'setLimits'
+            store with 'openOrCreate(at:applying:)', or call 'configure'
             """,
             metadata: [
                 "holdfast.path": "\(store.path)", "holdfast.differences": "\(differences.joined(separator: "; "))",

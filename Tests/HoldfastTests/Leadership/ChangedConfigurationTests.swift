@@ -46,9 +46,28 @@ import Testing
         changed.suspectAfterMilliseconds = 5000
         let told = try await open(changed, QueueLimits(entriesMax: 5))
         #expect(
-            told == ["regions us,eu, not us,eu,ap; suspectAfterMilliseconds 15000, not 5000; limits of eu, us"]
+            told == ["regions us,eu, not us,eu,ap; suspectAfterMilliseconds 15000, not 5000", "limits of eu, us"]
         )
         #expect(log.all.contains { $0.level == .warning && $0.message.contains("openOrCreate(at:applying:)") })
+    }
+
+    @Test("the warning about limits lasts until its advice is followed") func limits() async throws {
+        let directory = try TemporaryDirectory()
+        try await Self.open(directory, applying: Self.before).close()
+        let limits = QueueLimits(entriesMax: 5)
+        for expected in [["limits of eu, us"], []] {
+            let log = LogLines()
+            let controller = try await RegionFailoverController.openOrCreate(
+                at: directory.appending("store"),
+                applying: Self.after,
+                limits: limits,
+                options: log.options
+            )
+            let warnings = log.all.filter { $0.message.contains("setLimits") && !$0.message.contains("applying") }
+            #expect(warnings.map { $0.metadata["holdfast.differences"] } == expected)
+            for region in Self.before.regions { try await controller.setLimits(limits, for: region) }
+            await controller.close()
+        }
     }
 
     @Test("a store gets the program's configuration, and a start without a difference changes nothing")
