@@ -1,5 +1,4 @@
 package import Holdfast
-package import HoldfastTesting
 import Platform
 package import ReplayStore
 
@@ -23,7 +22,6 @@ package func shipping<Value: Sendable>(
     _ controller: RegionFailoverController,
     to region: RegionID = "eu-west-1",
     graceMilliseconds: Int64 = 10_000,
-    moving time: ManualTime? = nil,
     _ sink: @escaping ReplaySink,
     _ body: (ReplayService) async throws -> Value
 ) async throws -> Value {
@@ -32,14 +30,6 @@ package func shipping<Value: Sendable>(
     do {
         let value = try await body(service)
         service.shutDown()
-        // A replay that waits on a manual clock notices the shutdown only if the clock moves.
-        let mover = Task {
-            while let time, !Task.isCancelled {
-                time.advance(milliseconds: 100)
-                await Task.yield()
-            }
-        }
-        defer { mover.cancel() }
         try await running.value
         return value
     } catch {

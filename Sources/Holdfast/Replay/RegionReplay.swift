@@ -29,19 +29,26 @@ final class RegionReplay: Sendable {
     init(
         _ queues: any ReplayQueues,
         _ region: RegionID,
-        _ send: ReplaySend,
-        _ probes: ReplayProbes?,
-        _ target: (any ReplayTarget)?,
-        _ stop: QueueSignal
+        sink: @escaping ReplaySink,
+        probes: ReplayProbes?,
+        target: (any ReplayTarget)?,
+        stop: QueueSignal,
+        graceMilliseconds: Int64
     ) {
         self.queues = queues
         self.region = region
-        self.send = send
         self.probes = probes
         self.target = target
         self.stop = stop
         self.metrics = ReplayMetrics(region)
         self.status = Lock(ReplayStatus(region: region))
+        self.send = ReplaySend(
+            sink: sink,
+            time: queues.source,
+            stop: stop,
+            graceMilliseconds: graceMilliseconds,
+            watchdog: SendWatchdog(status: status, logger: queues.logger)
+        )
     }
 
     private var time: any TimeSource { queues.source }
@@ -147,7 +154,7 @@ final class RegionReplay: Sendable {
                         log(.notice, "The region was removed from the deployment; its replay waits for its return", [:])
                     }
                     progress.isAway = true
-                    await waitForChange(after: version)
+                    if !isEnding { await waitForChange(after: version) }
                 default: await waitOut(error, &progress)
                 }
             }
@@ -311,15 +318,18 @@ final class RegionReplay: Sendable {
     private func sleep(_ milliseconds: Int64, afterHeartbeat known: UInt64? = nil) async {
         await queues.withStoreReleased(.wait(milliseconds: milliseconds)) {
             guard let known else { return await doze(milliseconds) }
-            let part = min(milliseconds, Self.pollIntervalMilliseconds)
-            await queues.heartbeats.wait(for: region, after: known, atMost: part, by: time)
+            await withTaskGroup { group in
+                group.addTask { await self.doze(milliseconds) }
+                group.addTask { await self.queues.heartbeats.wait(for: self.region, after: known) }
+                await group.next()
+                group.cancelAll()
+            }
         }
     }
 
-    /// Sleeps for at most one polling interval, so that the caller notices changed settings.
+    /// Sleeps for at most one polling interval, so that the caller notices changed settings; a shutdown ends the sleep.
     private func doze(_ milliseconds: Int64) async {
-        // Ignore a cancellation: the callers check for it.
-        try? await time.sleep(milliseconds: min(milliseconds, Self.pollIntervalMilliseconds))
+        await stop.wait(for: nil, after: 0, atMost: min(milliseconds, Self.pollIntervalMilliseconds), by: time)
     }
 
     // MARK: Status and logging

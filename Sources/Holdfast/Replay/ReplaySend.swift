@@ -44,6 +44,7 @@ struct ReplaySend: Sendable {
     let time: any TimeSource
     let stop: QueueSignal
     let graceMilliseconds: Int64
+    let watchdog: SendWatchdog
 
     /// Runs `body`, and cancels it after the timeout, after the grace period of a shutdown, or when `interruption`
     /// returns.
@@ -76,14 +77,17 @@ struct ReplaySend: Sendable {
                 }
             }
             var (isLate, isStopped, isInterrupted) = (false, false, false)
+            var alarm: Task<Void, Never>?
             while let event = await group.next() {
                 switch event {
-                case .timerCancelled: continue
+                case .timerCancelled: guard Task.isCancelled else { continue }
                 case .timedOut: isLate = true
                 case .interrupted: isInterrupted = true
                 case .stopped: isStopped = true
                 case .ended(let error):
                     group.cancelAll()
+                    alarm?.cancel()
+                    await alarm?.value
                     // If the shutdown or an interruption has cancelled the send, its error comes from that and not from
                     // the region.
                     if isStopped, error != nil { return .givenBack }
@@ -92,6 +96,7 @@ struct ReplaySend: Sendable {
                     return outcome(error)
                 }
                 group.cancelAll()
+                alarm = alarm ?? watchdog.start(expiredTimeout: isLate ? timeout : nil)
             }
             return .givenBack
         }

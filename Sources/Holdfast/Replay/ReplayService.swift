@@ -10,7 +10,8 @@ public import ServiceLifecycle
 ///
 /// Any error counts as an attempt towards ``ReplaySettings/attemptsMax``, except ``RegionUnavailable`` and
 /// ``ReplayMisdirected``, for which the entries are not at fault. The sink must end soon after its task is cancelled.
-/// To keep the order of the entries, the next send to the region begins only after this one has ended.
+/// To keep the order of the entries, the next send to the region begins only after this one has ended. A sink that
+/// ignores its cancellation is reported in ``ReplayStatus/lastError``, in the health report and in the log.
 public typealias ReplaySink = @Sendable (_ batch: ReplayBatch) async throws -> Void
 
 /// The error that a ``ReplaySink`` throws when the region cannot be reached or is overloaded.
@@ -162,9 +163,15 @@ public final class ReplayService: Sendable {
         self.queues = queues
         var replays: [RegionID: RegionReplay] = [:]
         for (region, sink) in sinks {
-            let send = ReplaySend(sink: sink, time: queues.source, stop: stop, graceMilliseconds: graceMilliseconds)
-            let probes = probes[region].map { ReplayProbes(queues, region, $0) }
-            replays[region] = RegionReplay(queues, region, send, probes, targets[region], stop)
+            replays[region] = RegionReplay(
+                queues,
+                region,
+                sink: sink,
+                probes: probes[region].map { ReplayProbes(queues, region, $0) },
+                target: targets[region],
+                stop: stop,
+                graceMilliseconds: graceMilliseconds
+            )
         }
         self.replays = replays
     }

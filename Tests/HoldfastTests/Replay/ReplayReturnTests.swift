@@ -152,7 +152,7 @@ private let patient = ReplaySettings(backoffBaseMilliseconds: 30_000, backoffMax
             sends.withLock { $0 += 1 }
             throw Refusal()
         }
-        try await shipping(controller, moving: time.manual, sink) { _ in
+        try await shipping(controller, sink) { _ in
             try await advance(time, controller) { time.elapsedMilliseconds >= 60_000 }
         }
         // One wait takes 15 seconds on average.

@@ -198,7 +198,7 @@ private struct Refusal: Error, CustomStringConvertible {
                 attempts.withLock { $0.append(batch.attempt) }
                 throw Refusal(description: "no")
             }
-            try await shipping(controller, moving: deployment.time, sink) { _ in
+            try await shipping(controller, sink) { _ in
                 try await until {
                     try await controller.statistics().first { $0.region == "eu-west-1" }?.attempts == life
                 }

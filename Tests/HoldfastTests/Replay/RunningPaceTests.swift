@@ -20,7 +20,7 @@ import Testing
         let sink: ReplaySink = { batch in
             deliveries.withLock { $0.append((time.elapsedMilliseconds, batch.entries.count)) }
         }
-        try await shipping(controller, moving: time.manual, sink) { _ in
+        try await shipping(controller, sink) { _ in
             // The number of entries that are delivered in one second, which begins after `wait` milliseconds.
             func second(after wait: Int64) async throws -> Int {
                 let start = time.elapsedMilliseconds + wait
