@@ -10,19 +10,12 @@ struct Writer: Service {
     let controller: RegionFailoverController
 
     func run() async throws {
-        let incarnation = UInt64(Date().timeIntervalSince1970 * 1000)
-        var sequence: UInt64 = 0
+        var visits = 0
         // Let an append that is under way finish, because a cancelled one could throw.
         while !Task.isShuttingDownGracefully, !Task.isCancelled {
-            sequence += 1
-            let write = OutstandingWrite(
-                origin: "us-east-1",
-                incarnation: incarnation,
-                sequence: sequence,
-                key: "user:7",
-                value: "\(sequence)"
-            )
-            try await controller.append([write], to: "eu-west-1")
+            visits += 1
+            // The store assigns the write's identity, which stays unique across restarts.
+            try await controller.append(key: "user:7", value: "\(visits)", to: "eu-west-1")
         }
     }
 }
