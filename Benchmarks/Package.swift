@@ -2,14 +2,16 @@
 
 import PackageDescription
 
-let strict: [SwiftSetting] = [
+// Tools/counts sets this variable. For anyone else, a new warning of a later compiler must not break the build.
+let failsOnWarnings = Context.environment["HOLDFAST_WARNINGS_AS_ERRORS"] == "1"
+
+let features: [SwiftSetting] = [
     .enableUpcomingFeature("ExistentialAny"),
     .enableUpcomingFeature("InternalImportsByDefault"),
     .enableUpcomingFeature("MemberImportVisibility"),
     .enableUpcomingFeature("NonisolatedNonsendingByDefault"),
     .enableUpcomingFeature("InferIsolatedConformances"),
     .strictMemorySafety(),
-    .treatAllWarnings(as: .error),
 ]
 
 let package = Package(
@@ -26,7 +28,7 @@ let package = Package(
         // libhiredis-dev.
         .target(
             name: "CPeers",
-            cSettings: [.treatAllWarnings(as: .error)],
+            cSettings: failsOnWarnings ? [.treatAllWarnings(as: .error)] : [],
             linkerSettings: ["lmdb", "zstd", "sqlite3", "rocksdb", "leveldb", "hiredis"].map { .linkedLibrary($0) }
         ),
         .executableTarget(
@@ -39,7 +41,7 @@ let package = Package(
                 .product(name: "Logging", package: "swift-log"),
                 .product(name: "GRDB", package: "GRDB.swift", condition: .when(traits: ["GRDB"])),
             ],
-            swiftSettings: strict
+            swiftSettings: features + (failsOnWarnings ? [.treatAllWarnings(as: .error)] : [])
         ),
     ],
     swiftLanguageModes: [.v6],
