@@ -76,7 +76,7 @@ public final class AppliedLedger: Sendable {
     /// - Returns: The open ledger.
     /// - Throws: ``HoldfastError``, with `notFound`, `inUse`, `alreadyOpen`, `damaged`, `formatTooNew`,
     ///   `networkFileSystem`, `notPermitted`, `full` or `ioFailed`.
-    /// - Complexity: It reads a few rows, independent of the number of applied writes.
+    /// - Complexity: It checks each page of the ledger's B-trees, so the time grows with the receiver's state.
     public static func open(
         at path: String,
         mapSizeBytes: Int = AppliedLedger.mapSizeBytes

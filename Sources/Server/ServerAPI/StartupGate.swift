@@ -4,7 +4,8 @@ internal import TextFormats
 
 /// Answers requests from the moment that the process runs, and passes them to the API once the store is open.
 ///
-/// Opening can take arbitrarily long, because a replica waits for etcd. A restart would not help, so `/live` succeeds.
+/// Opening can take arbitrarily long, because it checks the pages of the backlog, and a replica waits for etcd. A
+/// restart would not help, so `/live` succeeds.
 package final class StartupGate: Sendable {
     /// A box for the API, which is cheaper to take from a lock than the API itself.
     ///

@@ -109,7 +109,7 @@ extension NodeProcess {
         let reader = machine.map {
             api(of: ReplicaBackend(ReplicatedController(Replica($0, log, options: options)), cluster))
         }
-        // Otherwise systemd would restart the replica after its start timeout.
+        // Otherwise `systemctl start` would wait for as long as etcd is down.
         ServiceManager.reportReady()
         var found: [UInt8] = []
         try await closing(
