@@ -15,6 +15,7 @@ struct OpenLedger: Sendable {
 
     /// Creates a ledger in an empty or missing directory.
     static func create(_ path: String, _ mapSizeBytes: Int) throws(HoldfastError) -> OpenLedger {
+        try DataFile.checkLibrary()
         if !FileSystem.exists(path) {
             try system { () throws(SystemError) in try FileSystem.makeDirectory(path) }
         }

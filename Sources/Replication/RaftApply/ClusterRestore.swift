@@ -69,6 +69,7 @@ package struct ClusterRestore: Sendable {
     /// - Throws: `HoldfastError`, if the source is the directory of a replica that cannot be read.
     package init(of source: String, to destination: String, epochSeen: UInt64?, _ log: any NewLog) throws(HoldfastError)
     {
+        try DataFile.checkLibrary()
         let isReplica = FileSystem.exists(source + "/" + ReplicaDirectory.pointer)
         let current = isReplica ? try ReplicaDirectory(source).current() : nil
         self.source = current.map { source + "/" + $0 } ?? source

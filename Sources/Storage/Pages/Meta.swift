@@ -66,7 +66,9 @@ extension Meta {
         func refuse(_ what: String) -> PageError { PageError("the meta page \(what)", page: UInt64(slot)) }
         guard bytes.count >= Self.size else { throw refuse("is truncated") }
         guard bytes.little64(at: 0) == UInt64(slot), bytes.little16(at: 10) & PageKind.meta.rawValue != 0 else {
-            throw refuse("is not a meta page")
+            // The page header of LMDB 1.0 is 8 bytes longer.
+            let isNewer = bytes.little32(at: 24) == Self.magic
+            throw refuse(isNewer ? "has the format of LMDB 1.0, which Holdfast cannot read" : "is not a meta page")
         }
         guard bytes.little32(at: 16) == Self.magic else { throw refuse("does not have LMDB's magic number") }
         guard bytes.little32(at: 20) == Self.version else {

@@ -15,7 +15,7 @@ public struct HoldfastError: Error, Sendable, Hashable {
             case invalidConfiguration, full, tooLarge, identityBelowFloor, identityConflict, positionOutOfRange
             case replayerActive, staleToken, cancelled, closed, poisoned, alreadyOpen, inUse, forkedChild
             case notFound, alreadyExists, notPermitted, networkFileSystem, formatTooNew, incomplete, backup
-            case replicatedStore
+            case replicatedStore, unsupportedLibrary
             case damaged, ioFailed, malformedRequest
             case sessionExpired, overloaded, outcomeUnknown, clockStep, notConfigured, partMissing
             case notLeader, logUnavailable, logWentBack, logConflict, unknownCommand, digestMismatch, needsSnapshot
@@ -134,6 +134,10 @@ public struct HoldfastError: Error, Sendable, Hashable {
         ///
         /// Nothing was changed.
         public static var formatTooNew: Self { Self(.formatTooNew) }
+        /// The process has loaded a version of LMDB with another file format, such as 1.0.
+        ///
+        /// Nothing was created or changed. Run the program with LMDB 0.9.
+        public static var unsupportedLibrary: Self { Self(.unsupportedLibrary) }
         /// The store is incomplete, because a load or a copy into it was interrupted.
         ///
         /// Load or copy again, into a new directory.

@@ -17,6 +17,7 @@ extension ReplayStore {
         _ options: StoreOptions,
         _ held: inout StoreDirectory?
     ) throws(HoldfastError) -> (StoreCore, StoreDirectory) {
+        try DataFile.checkLibrary()
         let data = path + "/" + DataFile.name
         switch opening {
         case .existing: try DataFile.inspect(data)

@@ -244,6 +244,9 @@ private import Synchronization
     /// The maximum size of a key in bytes.
     package static let keySizeMax = 511
 
+    /// Whether the loaded library has the file format of LMDB 0.9.
+    package static var isVersionSupported: Bool { holdfast_lmdb_supported() != 0 }
+
     /// The version of the loaded library, such as `0.9.24`.
     package static var version: String {
         var major: CInt = 0

@@ -64,7 +64,12 @@ struct Diagnostics {
         }
         checkAddressSpace()
         let libraries = "LMDB \(LMDB.Environment.version), zstd \(FrameCodec.version)"
-        note(.ok, "versions", "holdfast \(programVersion), \(libraries).")
+        do throws(HoldfastError) {
+            try DataFile.checkLibrary()
+            note(.ok, "versions", "holdfast \(programVersion), \(libraries).")
+        } catch {
+            note(.fail, "versions", error.message)
+        }
     }
 
     /// Reports `lock.mdb` or `reserve` if it is a symbolic link or a directory instead of a regular file.

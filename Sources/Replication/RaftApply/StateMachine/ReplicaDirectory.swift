@@ -28,6 +28,7 @@ struct ReplicaDirectory: Sendable {
 
     /// Opens the directory, or creates it.
     init(_ path: String) throws(HoldfastError) {
+        try DataFile.checkLibrary()
         if !FileSystem.exists(path) {
             try system { () throws(SystemError) in
                 try FileSystem.makeDirectory(path)

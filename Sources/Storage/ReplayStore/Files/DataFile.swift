@@ -1,4 +1,5 @@
 private import Glibc
+private import LMDB
 package import Pages
 package import Platform
 
@@ -11,6 +12,22 @@ package enum DataFile {
     package static let socketName = "control.sock"
     /// The name of the temporary file that an in-place compaction writes, and that then replaces the data file.
     package static let compactName = "data.mdb.compact"
+
+    /// Refuses an LMDB library that would write a file that Holdfast cannot read again.
+    ///
+    /// Call it before the first change to a directory. Even taking the lock erases the record of a clean stop.
+    ///
+    /// - Throws: `unsupportedLibrary`.
+    package static func checkLibrary() throws(HoldfastError) {
+        guard !Environment.isVersionSupported else { return }
+        throw HoldfastError(
+            code: .unsupportedLibrary,
+            message:
+                "This process has loaded LMDB \(Environment.version), but Holdfast needs the file format of LMDB 0.9, "
+                + "which LMDB 1.0 and its previews have changed. Nothing was written. Install a release of LMDB 0.9, "
+                + "or follow 'Build with LMDB 0.9' in the manual's Install.md."
+        )
+    }
 
     /// Reads both meta pages, and refuses a file that could crash LMDB.
     ///

@@ -54,6 +54,7 @@ package final class StoreDirectory: Sendable {
         allowsNetwork: Bool = false,
         warn: (String) -> Void
     ) throws(HoldfastError) -> StoreDirectory {
+        try DataFile.checkLibrary()
         let kind = try system { () throws(SystemError) in try FileSystem.kind(at: path) }
         switch kind {
         case .local: break

@@ -20,6 +20,7 @@ package enum StoreReservation {
     /// - Returns: Whether this process has the locks.
     @discardableResult
     package static func make(_ path: String, _ patience: LockWait) throws(HoldfastError) -> Bool {
+        try DataFile.checkLibrary()
         let data = path + "/" + DataFile.name
         let locks = try system { () throws(SystemError) -> Locks? in
             guard case .held(let directory) = try DirectoryLock.attempt(path, beside: data, patience),

@@ -122,6 +122,7 @@ package final class StoreReader {
         isComplete: Bool,
         _ clock: () -> Int64
     ) throws(HoldfastError) -> StoreReader {
+        try DataFile.checkLibrary()
         try StoreDirectory.checkNotOpenHere(path)
         try checkOneName(path)
         do throws(SystemError) {
