@@ -35,6 +35,7 @@ struct OpenLedger: Sendable {
                     + "for a missing mount. To start with a new ledger, choose another directory."
             )
         }
+        FileSystem.disableCopyOnWrite(in: path)
         let (environment, file) = try openEnvironment(path, directory, mapSizeBytes)
         // LMDB has written two empty meta pages. Sync them before any other page is written, so that an interrupted
         // creation can be distinguished from a damaged ledger: see ``DataFile/isUnmade(_:)``.

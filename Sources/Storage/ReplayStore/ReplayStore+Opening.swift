@@ -37,6 +37,7 @@ extension ReplayStore {
                 )
             }
             try checkVacant(path)
+            FileSystem.disableCopyOnWrite(in: path)
             try emptyUnmade(data)
         }
         let environment = try directory.openEnvironment(mapSizeBytes: options.mapSizeBytes)

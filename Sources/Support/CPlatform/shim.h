@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <sys/auxv.h>
+#include <sys/ioctl.h>
 #include <sys/types.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
@@ -45,6 +46,19 @@ enum { holdfast_unnamed = 020000000 | O_DIRECTORY };
 
 // O_DIRECT, whose value depends on the processor: writes that bypass the page cache.
 enum { holdfast_direct = __O_DIRECT };
+
+// The file attributes of chattr(1). Their header, <linux/fs.h>, conflicts with those of some C libraries.
+enum { holdfast_compress = 0x4, holdfast_no_compress = 0x400, holdfast_no_copy_on_write = 0x800000 };
+
+// The attributes of a file; none if its file system does not have them.
+static inline int holdfast_attributes(int descriptor) {
+    int attributes = 0;
+    return ioctl(descriptor, _IOR('f', 1, long) /* FS_IOC_GETFLAGS */, &attributes) == 0 ? attributes : 0;
+}
+
+static inline int holdfast_set_attributes(int descriptor, int attributes) {
+    return ioctl(descriptor, _IOW('f', 2, long) /* FS_IOC_SETFLAGS */, &attributes);
+}
 
 // A thread that blocks on an open file description lock. It runs only C code, so that pthread_cancel is safe. The only
 // other way to interrupt the wait is a signal, and a library must leave signals to the application.

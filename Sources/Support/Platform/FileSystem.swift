@@ -204,14 +204,6 @@ package enum FileSystem {
         }
     }
 
-    /// Whether the file system of `path` is copy-on-write, so that even writes to preallocated space can fail.
-    package static func copiesOnWrite(at path: String) -> Bool {
-        var status = statfs()
-        // The `statfs` magic numbers of Btrfs, ZFS and bcachefs.
-        let numbers: [UInt32] = [0x9123_683E, 0x2FC1_2FC1, 0xCA45_1A4E]
-        return unsafe statfs(path, &status) == 0 && numbers.contains(UInt32(truncatingIfNeeded: status.f_type))
-    }
-
     /// The kind of a FUSE file system, from the list of mounts, because all FUSE file systems have the same magic
     /// number.
     private static func fuse(at path: String) throws(SystemError) -> FileSystemKind {

@@ -120,6 +120,20 @@ struct Diagnostics {
         }
     }
 
+    /// Reports a store on btrfs whose files were created with copy-on-write, which cannot be disabled afterwards.
+    private mutating func checkCopyOnWrite() {
+        let lockFile = store + "/lock.mdb"
+        guard [store + "/" + DataFile.name, lockFile].contains(where: FileSystem.hasBtrfsCopyOnWrite) else { return }
+        let directory = shellQuoted(store)
+        note(
+            .warn,
+            "copy-on-write",
+            "btrfs needs new space for each write to this store, so a full disk can crash its process with SIGBUS.",
+            "Stop every process that uses the store, then run: chattr +C \(directory) && holdfast compact \(directory) "
+                + "--in-place --yes && rm -f \(shellQuoted(lockFile))"
+        )
+    }
+
     /// Checks `ulimit -v`, because LMDB maps the data file into the address space.
     private mutating func checkAddressSpace() {
         guard let bytes = VirtualMemory.limitBytes.map({ UInt64($0) }) else {
@@ -178,6 +192,7 @@ struct Diagnostics {
                 )
             }
             if superblock.backedUp == nil { checkFreePages(reader, fileBytes: UInt64(size)) }
+            if !place.isRemote, superblock.backedUp == nil, PlugSnapshot.opened == nil { checkCopyOnWrite() }
             if !place.isRemote { checkClock(state) }
             if !place.isRemote { try checkLimits(state, reader) }
             examineRegions(state, reader)

@@ -70,6 +70,8 @@ public final class FailoverStateMachine: OnDiskStateMachine {
     ) async throws(HoldfastError) -> FailoverStateMachine {
         let path = directory.path
         try directory.checkNeedsNoOperator(cluster)
+        // A snapshot is fetched into a subdirectory, and that file then becomes the data file of a store.
+        FileSystem.disableCopyOnWrite(in: path)
         if let reason = try directory.reasonForSnapshot() {
             guard try await canRebuild() else { throw .lastCopy(in: path, reason) }
             options.logger.warning(

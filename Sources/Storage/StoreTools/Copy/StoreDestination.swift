@@ -64,6 +64,7 @@ final class StoreDestination {
 
     /// Creates the data file, which must not exist yet.
     func makeData() throws(HoldfastError) {
+        FileSystem.disableCopyOnWrite(in: path)
         try Self.makeFile(path + "/" + DataFile.name)
         hasData = true
     }

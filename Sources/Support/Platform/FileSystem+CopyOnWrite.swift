@@ -1,0 +1,48 @@
+// Unsafe: statfs takes pointers to a path and a buffer, which are valid for the call.
+
+internal import CPlatform
+internal import Glibc
+
+extension FileSystem {
+    /// The copy-on-write file systems, with their magic numbers in `statfs`.
+    private enum CopyOnWriteKind: UInt32 {
+        case btrfs = 0x9123_683E
+        case zfs = 0x2FC1_2FC1
+        case bcachefs = 0xCA45_1A4E
+
+        init?(at path: String) {
+            var status = statfs()
+            guard unsafe statfs(path, &status) == 0 else { return nil }
+            self.init(rawValue: UInt32(truncatingIfNeeded: status.f_type))
+        }
+    }
+
+    /// Whether the file system of `path` is copy-on-write, so that even writes to preallocated space can fail.
+    ///
+    /// This includes files for which copy-on-write is disabled, because btrfs still copies them after a snapshot.
+    package static func copiesOnWrite(at path: String) -> Bool { CopyOnWriteKind(at: path) != nil }
+
+    /// Makes btrfs overwrite the future files and subdirectories of a directory in place, like `chattr +C`.
+    ///
+    /// LMDB writes to its lock file through a memory map. If such a write needs new space on a full disk, the process
+    /// gets SIGBUS. A failure is ignored, because only the directory's owner may do this, and a store works without it.
+    package static func disableCopyOnWrite(in path: String) {
+        guard hasBtrfsCopyOnWrite(path), let directory = try? File(path, O_RDONLY | O_DIRECTORY) else { return }
+        // btrfs refuses the attribute until an inherited setting for compression has been removed.
+        let attributes = holdfast_attributes(directory.descriptor) & ~CInt(holdfast_compress | holdfast_no_compress)
+        _ = holdfast_set_attributes(directory.descriptor, attributes)
+        _ = holdfast_set_attributes(directory.descriptor, attributes | CInt(holdfast_no_copy_on_write))
+        withExtendedLifetime(directory) {}
+    }
+
+    /// Whether a file or directory is on btrfs and has copy-on-write enabled; false if it cannot be opened.
+    ///
+    /// Do not pass the lock file of an LMDB environment of this process: closing the file would release LMDB's locks.
+    package static func hasBtrfsCopyOnWrite(_ path: String) -> Bool {
+        guard CopyOnWriteKind(at: path) == .btrfs, let file = try? File(path, O_RDONLY | O_NONBLOCK) else {
+            return false
+        }
+        defer { withExtendedLifetime(file) {} }
+        return holdfast_attributes(file.descriptor) & CInt(holdfast_no_copy_on_write) == 0
+    }
+}
