@@ -17,7 +17,7 @@ extension RegionFailoverController {
     /// can queue the write twice. To retry safely, assign identities yourself and use
     /// ``append(_:to:ifEpoch:waitMilliseconds:)-([OutstandingWrite],RegionID,_,_)``.
     ///
-    /// For bytes, deletions and several writes, use
+    /// For binary keys, deletions and several writes, use
     /// ``append(new:to:ifEpoch:waitMilliseconds:)-([NewWrite],RegionID,_,_)``.
     ///
     /// - Returns: The position of the write.
@@ -41,6 +41,36 @@ extension RegionFailoverController {
     public func append(
         key: String,
         value: String,
+        to regions: [RegionID],
+        ifEpoch: UInt64? = nil,
+        waitMilliseconds: Int64 = 0
+    ) async throws(HoldfastError) -> [AppendReceipt] {
+        try await append(new: [.put(key, value)], to: regions, ifEpoch: ifEpoch, waitMilliseconds: waitMilliseconds)
+    }
+
+    /// Queues a write for a region, with `Data` or another sequence of bytes as its value.
+    ///
+    /// The guarantees and errors are those for a value that is text.
+    @discardableResult
+    @_disfavoredOverload  // So that an application's own overload for `Data` stays unambiguous.
+    public func append(
+        key: String,
+        value: some Sequence<UInt8>,
+        to region: RegionID,
+        ifEpoch: UInt64? = nil,
+        waitMilliseconds: Int64 = 0
+    ) async throws(HoldfastError) -> AppendReceipt {
+        try await append(new: [.put(key, value)], to: region, ifEpoch: ifEpoch, waitMilliseconds: waitMilliseconds)
+    }
+
+    /// Queues a write for several regions atomically, with `Data` or another sequence of bytes as its value.
+    ///
+    /// The guarantees and errors are those for a value that is text.
+    @discardableResult
+    @_disfavoredOverload  // So that an application's own overload for `Data` stays unambiguous.
+    public func append(
+        key: String,
+        value: some Sequence<UInt8>,
         to regions: [RegionID],
         ifEpoch: UInt64? = nil,
         waitMilliseconds: Int64 = 0

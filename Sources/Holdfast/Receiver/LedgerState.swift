@@ -116,6 +116,20 @@ public struct LedgerState: ~Copyable {
         try set(Array(value.utf8), for: Array(key.utf8))
     }
 
+    /// Sets a key to `Data` or another sequence of bytes, with the same limits and errors as for an array.
+    @_disfavoredOverload  // So that an application's own overload for `Data` stays unambiguous.
+    public mutating func set(_ value: some Sequence<UInt8>, for key: [UInt8]) throws(HoldfastError) {
+        try set(Array(value), for: key)
+    }
+
+    /// Sets a key, given as text, to `Data` or another sequence of bytes, with the same limits and errors.
+    ///
+    /// To read the value back as bytes, pass the key as `Array(key.utf8)`.
+    @_disfavoredOverload  // So that an application's own overload for `Data` stays unambiguous.
+    public mutating func set(_ value: some Sequence<UInt8>, for key: String) throws(HoldfastError) {
+        try set(Array(value), for: Array(key.utf8))
+    }
+
     /// Removes a key and its value.
     ///
     /// - Parameter key: The key.

@@ -155,6 +155,18 @@ public enum OutboxTable {
         try insertion(key: Array(key.utf8), value: Array(value.utf8), kind: kind)
     }
 
+    /// Returns the SQL statements that save a write whose value is `Data` or another sequence of bytes.
+    ///
+    /// See ``insertion(key:value:kind:)-([UInt8],_,_)``.
+    @_disfavoredOverload  // So that an application's own overload for `Data` stays unambiguous.
+    public static func insertion(
+        key: String,
+        value: some Sequence<UInt8>,
+        kind: OutstandingWrite.Kind = .put
+    ) throws(HoldfastError) -> [String] {
+        try insertion(key: Array(key.utf8), value: Array(value), kind: kind)
+    }
+
     // MARK: Relaying
 
     /// The maximum number of writes per `append`, unless ``OutboxRelay`` has found that larger batches succeed.

@@ -173,6 +173,19 @@ public final class ReplicatedController: Sendable {
         try await append(new: [.put(key, value)], to: region, ifEpoch: ifEpoch)
     }
 
+    /// Queues a write whose value is `Data` or another sequence of bytes; see
+    /// ``append(new:to:ifEpoch:)-([NewWrite],[RegionID],_)``.
+    @discardableResult
+    @_disfavoredOverload  // So that an application's own overload for `Data` stays unambiguous.
+    public func append(
+        key: String,
+        value: some Sequence<UInt8>,
+        to region: RegionID,
+        ifEpoch: UInt64? = nil
+    ) async throws(HoldfastError) -> AppendReceipt {
+        try await append(new: [.put(key, value)], to: region, ifEpoch: ifEpoch)
+    }
+
     private static func repeatedNumbers(_ member: String) -> HoldfastError {
         HoldfastError(
             code: .identityConflict,
