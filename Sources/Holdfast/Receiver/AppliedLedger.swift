@@ -8,7 +8,7 @@ public import ReplayStore
 /// A replay delivers writes at least once, so a write can arrive again. The ledger has its own directory, which only
 /// one process can open at a time. Use it in one of two ways:
 ///
-/// - **Exactly once**: ``apply(_:epoch:_:)`` passes the new writes to your closure, together with a key-value store for
+/// - **Exactly once**: `apply(_:epoch:_:)` passes the new writes to your closure, together with a key-value store for
 ///   the receiver's state. The state and the identities of the writes are committed in one transaction, so after a
 ///   crash either both are stored or neither is.
 /// - **At least once, with rare duplicates**: ``filter(_:)`` returns the new writes, the receiver applies them to any
@@ -180,9 +180,9 @@ public final class AppliedLedger: Sendable {
     ///
     /// - Parameters:
     ///   - writes: At most ``StoreLimits/callEntriesMax`` writes that were applied.
-    ///   - epoch: The sender's epoch, as for ``apply(_:epoch:_:)``; this check is too late to prevent the effect.
+    ///   - epoch: The sender's epoch, as for `apply(_:epoch:_:)`; this check is too late to prevent the effect.
     /// - Returns: How many of them were new.
-    /// - Throws: ``HoldfastError``, as ``apply(_:epoch:_:)`` does.
+    /// - Throws: ``HoldfastError``, as `apply(_:epoch:_:)` does.
     @discardableResult
     public func record(_ writes: [OutstandingWrite], epoch: UInt64? = nil) async throws(HoldfastError) -> Int {
         try await apply(writes, epoch: epoch) { (new, _) throws(HoldfastError) in new.count }
@@ -207,7 +207,7 @@ public final class AppliedLedger: Sendable {
 
     /// Throws if the sender's epoch is below the highest that the ledger has seen; otherwise stores it as the highest.
     ///
-    /// The highest epoch is durable on return. If the sender's call has writes, pass the epoch to ``apply(_:epoch:_:)``
+    /// The highest epoch is durable on return. If the sender's call has writes, pass the epoch to `apply(_:epoch:_:)`
     /// instead: otherwise a sender with a higher epoch can be admitted between this check and the effect.
     ///
     /// - Parameter epoch: The sender's epoch, at least 1.

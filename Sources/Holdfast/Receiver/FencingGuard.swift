@@ -7,7 +7,7 @@ public import ReplayStore
 ///
 /// The guard stores only the epoch, not the effect of a call. An admitted call can still take effect after another task
 /// has admitted a higher epoch. To prevent that, let only one task at a time check and apply calls. Or do both in one
-/// transaction, with ``AppliedLedger/apply(_:epoch:_:)`` or, in your own database, with ``FencingEpoch``.
+/// transaction, with `apply` of an ``AppliedLedger`` or, in your own database, with ``FencingEpoch``.
 ///
 /// The guard has its own directory, which only one process can open at a time. A receiver with an ``AppliedLedger``
 /// needs no guard: ``AppliedLedger/admit(_:)`` does the same.

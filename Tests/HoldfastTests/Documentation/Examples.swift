@@ -79,8 +79,8 @@ func exactlyOnce1(_ directory: String) async throws {
     let ledger = try await AppliedLedger.create(at: directory + "/ledger")
     let payment = OutstandingWrite(origin: "us-east-1", incarnation: 1, sequence: 1, key: "account:7", value: "50")
 
-    @Sendable func receive(_ writes: [OutstandingWrite]) async throws(HoldfastError) -> Int {
-        try await ledger.apply(writes) { (new, state) throws(HoldfastError) in
+    @Sendable func receive(_ writes: [OutstandingWrite]) async throws -> Int {
+        try await ledger.apply(writes) { new, state in
             for write in new {
                 let balance = try state.value(for: write.keyText).flatMap { Int($0) } ?? 0
                 try state.set(String(balance + (Int(write.valueText) ?? 0)), for: write.keyText)
@@ -94,7 +94,7 @@ func exactlyOnce1(_ directory: String) async throws {
     let again = try await receive([payment])
     print(again)  // 0
 
-    let balance = try await ledger.read { (state) throws(HoldfastError) in try state.value(for: "account:7") }
+    let balance = try await ledger.read { state in try state.value(for: "account:7") }
     print(balance ?? "none")  // 50
     await ledger.close()
 }
