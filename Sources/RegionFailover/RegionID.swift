@@ -71,3 +71,24 @@ extension RegionID: ExpressibleByStringLiteral {
         self.rawValue = value
     }
 }
+
+extension RegionID: Codable {
+    /// Decodes a name from a string; throws `DecodingError` if the name is invalid.
+    public init(from decoder: any Decoder) throws {
+        let container = try decoder.singleValueContainer()
+        let name = try container.decode(String.self)
+        do throws(FailoverError) {
+            self = try Self(name)
+        } catch {
+            throw DecodingError.dataCorruptedError(in: container, debugDescription: error.message)
+        }
+    }
+
+    /// Encodes the name as a string.
+    ///
+    /// Swift encodes a dictionary with such keys as an array. For a JSON object, use ``rawValue`` as the key.
+    public func encode(to encoder: any Encoder) throws {
+        var container = encoder.singleValueContainer()
+        try container.encode(rawValue)
+    }
+}
