@@ -1,0 +1,6 @@
+public import FoundationEssentials
+
+extension HoldfastError: LocalizedError {
+    /// The error's description, which is also its `localizedDescription`.
+    public var errorDescription: String? { description }
+}
