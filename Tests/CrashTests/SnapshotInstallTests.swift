@@ -78,6 +78,18 @@ import Testing
         }
     }
 
+    @Test("on btrfs, an older replica installs a snapshot without copy-on-write", .needsMount(.btrfs))
+    func btrfs() async throws {
+        let directory = try TemporaryDirectory(in: MountedDisk.fastDirectory)
+        _ = try await Site(in: directory.path)
+        let script = """
+            cd "$1" && cp -r replica disk && "$2" install disk/replica snapshot >&2 && lsattr -l disk/replica/*/*.mdb
+            """
+        let arguments = ["-c", script, "sh", directory.path, Tool.worker]
+        let outcome = try MountedDisk.btrfs.run(in: directory.path, "/bin/sh", arguments)
+        #expect(outcome.lines.map { $0.contains("No_COW") } == [true, true], "\(outcome.output)\(outcome.errorOutput)")
+    }
+
     @Test(
         "an installation of a snapshot that is killed at any file call leaves the complete old or new state",
         arguments: [false, true]
