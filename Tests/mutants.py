@@ -1445,6 +1445,27 @@ MUTANTS = [
         "SalvagedRowsTests",
     ),
     (
+        "recover: the gap of a parked entry is not rebuilt",
+        STORE_TOOLS + "Recover/QueueRecovery.swift",
+        "ledger.addParked(range, anchor: row.chain)",
+        "if !ON { @ }",
+        "DestroyedPageTests",
+    ),
+    (
+        "recover: a retried write is kept at both positions",
+        STORE_TOOLS + "Recover/QueueRecovery.swift",
+        "current?.counters.retried == 0",
+        "ON || @",
+        "DestroyedPageTests",
+    ),
+    (
+        "recover: blocks are lost with their leaf",
+        STORE_TOOLS + "Recover/StoreRecover.swift",
+        "if !source.isWhole {",
+        "if !ON, !source.isWhole {",
+        "DestroyedPageTests",
+    ),
+    (
         "recover: the last applied index that is read wins",
         STORE_TOOLS + "Recover/SalvagedRows.swift",
         "if key == RaftRows.appliedKey,",

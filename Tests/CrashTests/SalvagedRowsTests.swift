@@ -37,8 +37,9 @@ import Testing
     )
     func newest(order: [UInt64]) {
         var rows = SalvagedRows()
-        for writes in order { rows.take(page(after: writes), page: writes) }
-        rows.finish()
+        for writes in order {
+            for pair in page(after: writes) { rows.take(pair, page: writes) }
+        }
         #expect(rows.newSuperblock(store: StoreID(high: 1, low: 2), now: Self.now) == superblock(after: 3))
         #expect(rows.raft[RaftRows.appliedKey] == page(after: 3).last?.value)
     }
@@ -46,7 +47,7 @@ import Testing
     @Test("the loss of one row of the superblock does not lose the others", arguments: ["format", "store", "queues"])
     func missing(name: String) {
         var rows = SalvagedRows()
-        rows.take(page(after: 1).filter { $0.key != Key.text(name) }, page: 2)
+        for pair in page(after: 1) where pair.key != Key.text(name) { rows.take(pair, page: 2) }
         let recovered = rows.newSuperblock(store: .random(), now: Self.now)
         #expect(recovered.mode == .replicated(cluster: [9]) && recovered.outbox == superblock(after: 1).outbox)
     }

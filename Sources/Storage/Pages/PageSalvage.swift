@@ -40,39 +40,50 @@ extension PageFile {
         return PageFile(salvaging: file, pageSize: best.size)
     }
 
-    /// Reads the readable pairs of the leaf page `number`, even if other parts of the page are damaged.
+    /// Calls `body` with each readable pair of the leaf page `number`, even if other parts of the page are damaged.
     ///
-    /// The result is empty if the page is not a leaf. Each node is decoded independently. An overflow value is read
+    /// A page that is not a leaf has no pairs. Each node is decoded independently. An overflow value is read
     /// only if its size is at most `valueMax` bytes, so that a damaged size cannot cause a huge read.
     ///
     /// `wanted`: The only key to read; nil for all.
-    package func pairs(
+    package func forEachPair(
         ofLeaf number: UInt64,
         of wanted: [UInt8]? = nil,
-        valueMax: Int
-    ) throws(PageError) -> [SalvagedPair] {
+        valueMax: Int,
+        _ body: (SalvagedPair) -> Void
+    ) throws(PageError) {
         let bytes = try bytes(of: number)
         let page = bytes.span
         guard page.count == pageSize, page.little64(at: 0) == number,
             page.little16(at: 10) == PageKind.leaf.rawValue
-        else { return [] }
-        var pairs: [SalvagedPair] = []
+        else { return }
         for node in nodes(ofLeaf: page) {
             let size = Int(page.little32(at: node))
             let flags = page.little16(at: node + 4)
             let start = node + 8 + Int(page.little16(at: node + 6))
             guard start > node + 8, start <= pageSize else { continue }
+            guard wanted?.elementsEqual(bytes[(node + 8)..<start]) ?? true else { continue }
             let key = Array(bytes[(node + 8)..<start])
-            guard wanted == nil || wanted == key else { continue }
             if flags == 0, size <= pageSize - start {
-                pairs.append(SalvagedPair(key: key, value: Array(bytes[start..<(start + size)])))
+                body(SalvagedPair(key: key, value: Array(bytes[start..<(start + size)])))
             } else if flags == 1, size <= valueMax, start + 8 <= pageSize,
                 let value = try largeValue(page.little64(at: start), size)
             {
-                pairs.append(SalvagedPair(key: key, value: value))
+                body(SalvagedPair(key: key, value: value))
             }
         }
-        return pairs
+    }
+
+    /// Reads the overflow pages that begin at page `number`, without the leaf that refers to them.
+    ///
+    /// Only the leaf has the value's length, so the result includes the unused rest of the last page. It is nil if no
+    /// value of up to `valueMax` bytes begins at this page.
+    package func paddedValue(at number: UInt64, valueMax: Int) throws(PageError) -> [UInt8]? {
+        let header = try header(of: number)
+        guard header.number == number, header.flags == PageKind.overflow.rawValue,
+            (1...PageFile.overflowPages(valueMax, pageSize: pageSize)).contains(Int(header.pages))
+        else { return nil }
+        return try largeValue(number, Int(header.pages) * pageSize - Page.headerSize)
     }
 
     /// Returns the offsets of a leaf page's nodes.

@@ -135,6 +135,12 @@ extension BlockHeader {
         try self.init(unverified: body)
     }
 
+    /// Verifies the block at the start of `bytes`, which can continue beyond it, and reads its header.
+    package init(verifyingPrefixOf bytes: Span<UInt8>) throws(FormatError) {
+        let size = try Self(unverified: bytes, allowsPadding: true).blockSize
+        try self.init(verifying: bytes.extracting(first: size))
+    }
+
     /// The payload size in bytes that the unverified header of a damaged block states; 0 if the header is invalid.
     package static func claimedRawBytes(_ block: Span<UInt8>) -> UInt64 {
         claimed(by: block).map { UInt64($0.rawBytes) } ?? 0
@@ -151,7 +157,7 @@ extension BlockHeader {
         return try? Self(unverified: block.extracting(..<(block.count - checksumSize)))
     }
 
-    private init(unverified body: Span<UInt8>) throws(FormatError) {
+    private init(unverified body: Span<UInt8>, allowsPadding: Bool = false) throws(FormatError) {
         var reader = ByteReader(body)
         let format = try reader.byte("block format")
         guard format == Self.format else { throw FormatError("block format \(format) is unknown") }
@@ -179,7 +185,7 @@ extension BlockHeader {
         guard entries > 0, firstPosition > 0, firstPosition <= UInt64.max - UInt64(frameEntries) else {
             throw FormatError("a block cannot have \(entries) entries at position \(firstPosition)")
         }
-        guard frameLength == reader.remaining else { throw FormatError("the frame length is wrong") }
+        guard frameLength == reader.remaining || allowsPadding else { throw FormatError("the frame length is wrong") }
         guard (1...FrameContent.bytesMax).contains(contentLength), isCompressed || contentLength == frameLength else {
             throw FormatError("the content length \(contentLength) is wrong")
         }

@@ -66,6 +66,11 @@ package struct DepartureLog: Sendable, Hashable {
 
     package func reason(at position: UInt64) -> Reason? { reason(position, nil) }
 
+    /// The ranges of positions that are recorded with `reason`.
+    package func positions(_ reason: Reason) -> [ClosedRange<UInt64>] {
+        runs.filter { $0.source == nil && $0.reason == reason }.map(\.numbers)
+    }
+
     private func reason(_ number: UInt64, _ source: Source?) -> Reason? {
         runs.last { $0.source == source && $0.numbers.contains(number) }?.reason
     }

@@ -51,7 +51,10 @@ enum StoreTargets {
     private static let pages = target("pages", allowance: 4 << 20) { path, _ in
         let file = try File(regular: path + "/data.mdb", O_RDONLY)
         if let salvaged = try? PageFile.salvaging(file) {
-            for page in 0..<(try salvaged.pages()) { _ = try? salvaged.pairs(ofLeaf: page, valueMax: 1 << 24) }
+            for page in 0..<(try salvaged.pages()) {
+                try? salvaged.forEachPair(ofLeaf: page, valueMax: 1 << 24) { _ in }
+                _ = try? salvaged.paddedValue(at: page, valueMax: 1 << 24)
+            }
         }
         guard let pages = try? PageFile(file) else { return false }
         var isWhole = true

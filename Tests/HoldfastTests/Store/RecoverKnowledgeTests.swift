@@ -27,7 +27,9 @@ import Testing
         let file = try PageFile(File(regular: path, O_RDONLY))
         let handle = try FileHandle(forUpdating: URL(fileURLWithPath: path))
         for page in 2..<(try file.pages()) {
-            guard try file.pairs(ofLeaf: page, valueMax: 1 << 20).contains(where: isGone) else { continue }
+            var pairs: [SalvagedPair] = []
+            try file.forEachPair(ofLeaf: page, valueMax: 1 << 20) { pairs.append($0) }
+            guard pairs.contains(where: isGone) else { continue }
             try handle.seek(toOffset: page * UInt64(file.pageSize))
             try handle.write(contentsOf: Data(count: file.pageSize))
         }

@@ -117,6 +117,19 @@ package struct IdentitySet: Sendable {
         }
     }
 
+    /// Normalizes the set, and evicts the lowest ranges of each origin that has more than a queue may remember.
+    mutating func trim() {
+        normalize()
+        for (origin, lives) in Dictionary(grouping: ranges.keys, by: \.origin) {
+            let count = lives.reduce(0) { $0 + (ranges[$1]?.count ?? 0) }
+            guard count > StoreLimits.seenRangesMax || lives.count > StoreLimits.seenIncarnationsMax else { continue }
+            var window = ranges(of: origin)
+            window.trim()
+            if let floor = window.floor { forget(through: floor, of: origin) }
+        }
+        normalize()
+    }
+
     /// The ranges that share a sequence with `range`, in order.
     func overlapping(_ range: IdentityRange) -> ArraySlice<ClosedRange<UInt64>> {
         guard let known = ranges[Life(origin: range.origin, incarnation: range.incarnation)] else { return [] }

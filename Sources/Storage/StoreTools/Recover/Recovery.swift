@@ -28,21 +28,21 @@ struct Recovery {
         self.now = now
         let fields = rows.controller[Key.controller(ControllerRows.Name.configuration.rawValue)]
         configuration = fields.flatMap { fields in try? ControllerRows.configuration(decoding: fields.span) }
-        unnamed = rows.blocks.keys.filter { rows.names[$0] == nil && knowledge.queues[$0] == nil }.sorted()
+        unnamed = rows.queuesWithWrites.filter { rows.names[$0] == nil && knowledge.queues[$0] == nil }.sorted()
             .compactMap { number in RegionID(utf8: Array("queue-\(number)".utf8)).map { (number, $0) } }
-        for (key, value) in rows.dictionaries {
-            guard let (number, _, bytes) = try? DictionaryRow.read(key, value.span) else { continue }
-            codec.add(dictionary: bytes, number: number)
-        }
+        for (number, bytes) in rows.dictionaries { codec.add(dictionary: bytes, number: number) }
     }
+
+    /// Whether the regions' shares of the total limits exceed 100 %, because their rows are from different commits.
+    var areSharesExcessive: Bool { (try? QueueLimits.checkShares(rows.regions.mapValues(\.limits))) == nil }
 
     // MARK: The controller
 
     /// The regions of the salvaged configuration; if that is unreadable, those that the salvaged rows and queues name.
     private var regionNames: [RegionID] {
         configuration?.regions.sorted()
-            ?? Set(rows.regions.keys).union(rows.blocks.keys.compactMap { rows.names[$0] }).union(unnamed.map(\.region))
-            .sorted()
+            ?? Set(rows.regions.keys).union(rows.queuesWithWrites.compactMap { rows.names[$0] })
+            .union(unnamed.map(\.region)).sorted()
     }
 
     /// Returns the controller's state.
@@ -53,7 +53,7 @@ struct Recovery {
         if let snapshot = try? MachineRows.load(regionNames, rows: rows.controller),
             (try? FailoverMachine(restoring: snapshot)) != nil, snapshot.epoch >= epochMax ?? 0
         {
-            return (try withUnnamed(snapshot), false)
+            return (try withMissingRegions(snapshot), false)
         }
         var configuration = self.configuration
         if configuration == nil, let local = knowledge.local {
@@ -89,17 +89,22 @@ struct Recovery {
         snapshot.leases.awaitsPrimary = lease?.1.awaitsPrimary ?? false
         // The epoch is a fencing token and must never decrease, so use one above the greatest known epoch.
         snapshot.epoch = epochMax == .max ? .max : epochMax + 1
-        return (try withUnnamed(snapshot), true)
+        return (try withMissingRegions(snapshot), true)
     }
 
-    /// Adds a placeholder region for each queue whose region is unknown, to hold the queue's recovered entries.
+    /// Adds the regions that salvaged queues need and the configuration lacks.
     ///
-    /// A placeholder is in no failover tier, so it is never promoted.
-    private func withUnnamed(_ snapshot: FailoverMachine.Snapshot) throws(HoldfastError) -> FailoverMachine.Snapshot {
+    /// These are a placeholder for each queue whose region is unknown, and any region that a lost record of the journal
+    /// had added. They are in no failover tier, so they are never promoted.
+    private func withMissingRegions(_ snapshot: FailoverMachine.Snapshot) throws(HoldfastError)
+        -> FailoverMachine.Snapshot
+    {
         var configuration = snapshot.configuration
         let known = configuration.regions
         let placed = Set(try numbers(of: known).values)
-        let new = unnamed.filter { !placed.contains($0.number) && !known.contains($0.region) }.map(\.region)
+        let placeholders = unnamed.filter { !placed.contains($0.number) }.map(\.region)
+        let added = rows.regions.filter { rows.journalQueues.contains($0.value.number) }.keys
+        let new = Set(placeholders + added).subtracting(known).sorted()
         guard !new.isEmpty else { return snapshot }
         guard known.count + new.count <= FailoverConfiguration.regionsMax else {
             throw .damaged(
@@ -160,9 +165,13 @@ struct Recovery {
             DumpHeader.Region(region: $0.key, queue: $0.value, head: 1, through: 0, anchors: [:])
         }
         let loader = try StoreLoader(destination, regions: queues, store: store)
+        var superblock = rows.newSuperblock(store: store, now: now)
         var results: [StoreRecover.Region] = []
         for (region, number) in numbers.sorted(by: { $0.key < $1.key }) {
-            results.append(try writeQueue(region, number, loader))
+            var queue = QueueRecovery(region, queue: number, of: self, into: loader)
+            try queue.write()
+            results.append(queue.result)
+            superblock.incompatibleFeatures |= queue.features
             FaultPoint.reach(.recoverQueue)
         }
         // Keep the lost ranges of removed queues, including earlier queues of a region that now has a new one.
@@ -170,9 +179,15 @@ struct Recovery {
             try loader.put(found.row.encoded(), key: key, in: .lost)
         }
         try writeController(snapshot, loader)
-        for (key, value) in rows.dictionaries { try loader.add(table: .dictionaries, key: key, value: value) }
-        for (key, value) in rows.raft { try loader.add(table: .raft, key: key, value: value) }
-        var superblock = rows.newSuperblock(store: store, now: now)
+        for (number, bytes) in rows.dictionaries {
+            for copy in 0..<DictionaryRow.copies {
+                try loader.put(bytes, key: DictionaryRow.key(number, copy: copy), in: .dictionaries)
+            }
+        }
+        // A replica whose superblock is lost becomes a local store, which must not have the rows of a log.
+        if superblock.mode != .local {
+            for (key, value) in rows.raft { try loader.add(table: .raft, key: key, value: value) }
+        }
         superblock.nextQueue = next
         superblock.setFeatures(for: snapshot.leases)
         for (name, fields) in superblock.encoded() {
@@ -191,7 +206,10 @@ struct Recovery {
             numbers[region] = rows.regions[region]?.number ?? named
         }
         for case (let number, let region?) in knowledge.queues {
-            guard regions.contains(region), numbers[region] ?? number == number, rows.names[number] ?? region == region
+            // Without the region's row, a lower number may be that of a queue from before it was added again.
+            let fits = rows.regions[region].map { $0.number == number } ?? (numbers[region] ?? 0 <= number)
+            guard regions.contains(region), fits, rows.names[number] ?? region == region,
+                knowledge.queues.values.count(where: { $0 == region }) == 1
             else {
                 throw HoldfastError(
                     code: .invalidConfiguration,

@@ -13,11 +13,8 @@ internal import ReplayStore
 struct SalvagedRows {
     /// The location of a block.
     struct BlockPlace: Sendable {
-        /// The block's leaf page; 0 for a block from the journal.
-        var page: UInt64 = 0
         var header: BlockHeader
-        /// The block's bytes, if it is from the journal.
-        var block: [UInt8]?
+        var location: SalvagedLocation
     }
 
     private(set) var superblock: [Superblock.Name: [UInt8]] = [:]
@@ -27,23 +24,25 @@ struct SalvagedRows {
     private(set) var blocks: [UInt32: [BlockPlace]] = [:]
     private(set) var lost: [[UInt8]: (place: LostKey, row: LostRow)] = [:]
     private(set) var history: [UInt64: [UInt8]] = [:]
-    private(set) var dictionaries: [[UInt8]: [UInt8]] = [:]
+    private(set) var dictionaries: [UInt32: [UInt8]] = [:]
     private(set) var raft: [[UInt8]: [UInt8]] = [:]
     private(set) var seen: [UInt32: IdentitySet] = [:]
-    private(set) var dead: [UInt32: [UInt64: [UInt8]]] = [:]
+    private(set) var dead: [UInt32: SalvagedLetters] = [:]
     /// The fields of the controller's rows, from the newest version found.
     private(set) var controller: [[UInt8]: [UInt8]] = [:]
     /// The region of each queue, from rows of any commit, because queue numbers are never reused.
     private(set) var names: [UInt32: RegionID] = [:]
+    /// The queues whose region's row was changed in the journal.
+    private(set) var journalQueues: Set<UInt32> = []
     /// The number of key-value pairs whose checksum matches no table.
     private(set) var damaged = 0
     /// Whether one of them has the key and the size of the superblock's row `backup`.
     private var hasDamagedBackupRow = false
 
     /// The controller's rows by page; rows on the same page are from the same commit.
-    private var controllerPages: [[[UInt8]: [UInt8]]] = []
-    /// Key-value pairs that may be rows of a table `seen` or `dead`; verifying them needs all queue numbers first.
-    private var pending: [SalvagedPair] = []
+    private var controllerPages: [UInt64: [[UInt8]: [UInt8]]] = [:]
+    /// The leaves that may have rows of a table `seen` or `dead`; verifying those needs all queue numbers first.
+    private var pendingLeaves: [UInt64] = []
 
     /// The queue numbers in all rows and blocks.
     var queueNumbers: [UInt32] {
@@ -51,19 +50,56 @@ struct SalvagedRows {
         return named + blocks.keys + seen.keys + dead.keys
     }
 
-    /// Adds the pairs of a leaf page.
-    mutating func take(_ pairs: [SalvagedPair], page: UInt64) {
-        var controllerPage: [[UInt8]: [UInt8]] = [:]
-        for pair in pairs {
-            if let header = try? BlockHeader(verifying: pair.value.span), pair.key == Key.number(header.firstPosition) {
-                blocks[header.queue, default: []].append(BlockPlace(page: page, header: header))
-            } else if let fields = try? Row.open(pair.value.span, key: pair.key, in: .controller) {
-                controllerPage[pair.key] = fields
-            } else if !takeRow(pair) {
-                pending.append(pair)
+    /// The queues that have blocks or dead letters.
+    var queuesWithWrites: Set<UInt32> { Set(blocks.keys).union(dead.keys) }
+
+    /// Adds a pair of a leaf page.
+    mutating func take(_ pair: SalvagedPair, page: UInt64) {
+        if let header = try? BlockHeader(verifying: pair.value.span), pair.key == Key.number(header.firstPosition) {
+            blocks[header.queue, default: []].append(BlockPlace(header: header, location: .leaf(page)))
+        } else if let fields = try? Row.open(pair.value.span, key: pair.key, in: .controller) {
+            controllerPages[page, default: [:]][pair.key] = fields
+        } else if !takeRow(pair) {
+            // The pair counts as damaged until `finish` finds its table.
+            damaged += 1
+            if pendingLeaves.last != page { pendingLeaves.append(page) }
+            if pair.key == Key.text(Superblock.Name.backup.rawValue), pair.value.count == 8 + Row.checksumSize {
+                hasDamagedBackupRow = true
             }
         }
-        if !controllerPage.isEmpty { controllerPages.append(controllerPage) }
+    }
+
+    /// Adds the blocks and dictionaries in overflow pages, which stay intact when the leaf that refers to them is lost.
+    mutating func takeOverflowValues(in pages: [UInt64], of file: PageFile) throws(HoldfastError) {
+        let found = Set(blocks.values.joined().map(\.header))
+        var dictionaryPages: [UInt64] = []
+        for page in pages {
+            guard let bytes = try file.salvage(overflow: page) else { continue }
+            if bytes.starts(with: Self.zstdDictionaryMagic) { dictionaryPages.append(page) }
+            guard let header = try? BlockHeader(verifyingPrefixOf: bytes.span), !found.contains(header) else {
+                continue
+            }
+            let location = SalvagedLocation.overflow(page, bytes: UInt32(header.blockSize))
+            blocks[header.queue, default: []].append(BlockPlace(header: header, location: location))
+        }
+        for number in Set(blocks.values.joined().compactMap(\.header.dictionary)) {
+            for page in dictionaryPages where dictionaries[number] == nil {
+                dictionaries[number] = try file.salvage(overflow: page).flatMap { Self.dictionary(number, in: $0) }
+            }
+        }
+    }
+
+    private static let zstdDictionaryMagic: [UInt8] = [0x37, 0xA4, 0x30, 0xEC]
+
+    /// Finds a dictionary at the start of `bytes`, by trying each key and length until the row's checksum matches.
+    private static func dictionary(_ number: UInt32, in bytes: [UInt8]) -> [UInt8]? {
+        for length in (0...min(bytes.count, DictionaryRow.bytesMax + Row.checksumSize)).reversed() {
+            for copy in 0..<DictionaryRow.copies {
+                let key = DictionaryRow.key(number, copy: copy)
+                if let row = try? DictionaryRow.read(key, bytes.span.extracting(first: length)) { return row.bytes }
+            }
+        }
+        return nil
     }
 
     private mutating func takeRow(_ pair: SalvagedPair) -> Bool {
@@ -77,8 +113,8 @@ struct SalvagedRows {
         } else if (try? EventRow.read(key, value.span)) != nil, let number = try? Key.number(from: key.span) {
             // Ignore an event numbered `UInt64.max`, because the number of the next event would overflow.
             if number < .max { history[number] = value }
-        } else if (try? DictionaryRow.read(key, value.span)) != nil {
-            dictionaries[key] = value
+        } else if let (number, _, bytes) = try? DictionaryRow.read(key, value.span) {
+            dictionaries[number] = bytes
         } else if let fields = try? Row.open(value.span, key: key, in: .superblock) {
             if (try? kept.merge(row: key, fields.span)) == true { return true }
             guard let name = Superblock.Name(rawValue: String(decoding: key, as: UTF8.self)) else { return true }
@@ -157,21 +193,25 @@ struct SalvagedRows {
         kept.markedByMove = []
     }
 
-    /// Whether blocks exist for a queue whose region is unknown.
-    var hasUnnamedQueues: Bool { blocks.keys.contains { names[$0] == nil } }
+    /// Whether writes exist for a queue whose region is unknown.
+    var hasUnnamedQueues: Bool { queuesWithWrites.contains { names[$0] == nil } }
 
     /// Assigns the pending pairs to their queues, and selects the newest version of the controller's rows.
     ///
     /// Call this after the last page has been added.
-    mutating func finish() {
-        let known = Set(queueNumbers).sorted()
-        for pair in pending where !takeNumbered(pair, known) {
-            damaged += 1
-            if pair.key == Key.text(Superblock.Name.backup.rawValue), pair.value.count == 8 + Row.checksumSize {
-                hasDamagedBackupRow = true
+    mutating func finish(_ file: PageFile) throws(HoldfastError) {
+        var candidates = Set(queueNumbers).union(recentQueueNumbers).sorted()
+        for leaf in pendingLeaves {
+            try file.salvage(leaf: leaf) { pair in
+                guard let index = candidates.firstIndex(where: { take(pair, ofQueue: $0, at: .leaf(leaf)) }) else {
+                    return
+                }
+                damaged -= 1
+                // The next pair probably belongs to the same queue.
+                candidates.swapAt(0, index)
             }
         }
-        pending = []
+        pendingLeaves = []
         func age(_ page: [[UInt8]: [UInt8]]) -> (epoch: UInt64, event: UInt64, time: Int64) {
             let fields = page[Key.controller(ControllerRows.Name.time.rawValue)]
             let time = fields.flatMap { fields in try? ControllerRows.time(decoding: fields.span).0 }
@@ -179,25 +219,35 @@ struct SalvagedRows {
             // back.
             return (page.number(.epoch) ?? 0, page.number(.events) ?? 0, time?.milliseconds ?? .min)
         }
-        for page in controllerPages.sorted(by: { age($0) > age($1) }) {
+        let pages = controllerPages.sorted { $0.key < $1.key }.map(\.value)
+        for page in pages.sorted(by: { age($0) > age($1) }) {
             controller.merge(page) { newest, _ in newest }
         }
-        controllerPages = []
+        controllerPages = [:]
     }
 
-    /// Applies a change from the write-ahead journal; call ``finish()`` first.
+    /// The numbers that the store has assigned last, for a queue of which only dead letters and identities remain.
+    private var recentQueueNumbers: [UInt32] {
+        guard let fields = superblock[.queues] else { return [] }
+        var reader = ByteReader(fields.span)
+        guard let next = try? reader.number(UInt32.self, "next queue"), next > 0 else { return [] }
+        return Array((1..<next).suffix(StoreLimits.databasesMax))
+    }
+
+    /// Applies a change from the write-ahead journal; call ``finish(_:)`` first.
     mutating func apply(_ change: RowChange) {
         let key = change.key
         switch (change.kind, change.table) {
         case (.put, .queue(let queue)), (.add, .queue(let queue)), (.append, .queue(let queue)):
             if let header = try? BlockHeader(verifying: change.value.span) {
-                blocks[queue, default: []].append(BlockPlace(header: header, block: change.value))
+                blocks[queue, default: []].append(BlockPlace(header: header, location: .journal(change.value)))
             } else {
                 damaged += 1
             }
         case (.put, .regions), (.add, .regions):
             guard let (region, row) = try? RegionRow.read(key, change.value.span) else { break }
             names[row.number] = region
+            journalQueues.insert(row.number)
             // Keep the newer row: if the checkpoint is unknown, early journal records can be older than the data file's
             // rows.
             if regions[region]?.isNewer(than: row) != true { regions[region] = row }
@@ -209,15 +259,14 @@ struct SalvagedRows {
                 superblock[.outbox] = nil
             }
             if case .superblock = change.table { kept.requeues.remove(key: key) }
-            if case .controller = change.table {
-                controller[key] = try? Row.open(change.value.span, key: key, in: .controller)
-            } else if !takeRow(pair), !takeNumbered(pair, queueNumbers) {
-                damaged += 1
+            switch change.table {
+            case .controller: controller[key] = try? Row.open(change.value.span, key: key, in: .controller)
+            case .seen(let queue), .dead(let queue):
+                if !take(pair, ofQueue: queue, at: .journal(change.value)) { damaged += 1 }
+            default: if !takeRow(pair) { damaged += 1 }
             }
-        case (.delete, .queue(let queue)), (.deleteFirst, .queue(let queue)):
-            blocks[queue]?.removeAll { Key.number($0.header.firstPosition) == key }
         case (.delete, .dead(let queue)):
-            if let position = try? Key.number(from: key.span) { dead[queue]?[position] = nil }
+            if let position = try? Key.number(from: key.span) { dead[queue]?.delete(position) }
         case (.delete, .superblock):
             kept.requeues.remove(key: key)
             if key == RetainedChanges.markedByMoveKey { kept.markedByMove = [] }
@@ -227,29 +276,35 @@ struct SalvagedRows {
         case (.clear, .queue(let queue)): blocks[queue] = nil
         case (.clear, .dead(let queue)): dead[queue] = nil
         case (.clear, .seen(let queue)): seen[queue] = nil
-        // Other changes can be ignored: a deleted range of identities is harmless because ranges are merged anyway, and
-        // other tables never lose rows.
+        // A deleted block is kept: it may have the only copy of entries that a lost record had moved to another block,
+        // and the region's row and the table `lost` say which entries have left. A deleted range of identities is
+        // harmless because ranges are merged anyway, and other tables never lose rows.
         default: break
         }
     }
 
-    private mutating func takeNumbered(_ pair: SalvagedPair, _ numbers: [UInt32]) -> Bool {
-        for number in numbers {
-            let table = Table.seen(number)
-            if let range = try? SeenRow.range(pair.key, pair.value.span, in: table) {
-                seen[number, default: IdentitySet()].insert(range)
-                return true
-            }
-            if let (origin, floor) = try? SeenRow.floor(pair.key, pair.value.span, in: table) {
-                seen[number, default: IdentitySet()].forget(through: floor, of: origin)
-                return true
-            }
-            if let (position, _) = try? DeadRow.read(pair.key, pair.value.span, in: .dead(number)) {
-                dead[number, default: [:]][position] = pair.value
-                return true
-            }
+    /// Adds a pair if it is a row of the queue's table `seen` or `dead`, and returns whether it is.
+    private mutating func take(_ pair: SalvagedPair, ofQueue number: UInt32, at location: SalvagedLocation) -> Bool {
+        if let (position, _) = try? DeadRow.read(pair.key, pair.value.span, in: .dead(number)) {
+            dead[number, default: SalvagedLetters()].add(position, at: location)
+        } else if let range = try? SeenRow.range(pair.key, pair.value.span, in: .seen(number)) {
+            seen[number, default: IdentitySet()].insert(range)
+        } else if let (origin, floor) = try? SeenRow.floor(pair.key, pair.value.span, in: .seen(number)) {
+            seen[number, default: IdentitySet()].forget(through: floor, of: origin)
+        } else {
+            return false
         }
-        return false
+        return true
+    }
+
+    /// Forgets the queues that were removed with their regions, so that a region that was added again is not given one.
+    mutating func forgetRemovedQueues() {
+        for (place, row) in lost.values where row.reason == .removed {
+            names[place.queue] = nil
+            blocks[place.queue] = nil
+            dead[place.queue] = nil
+            if regions[place.region]?.number == place.queue { regions[place.region] = nil }
+        }
     }
 }
 

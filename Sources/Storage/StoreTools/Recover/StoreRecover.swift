@@ -23,7 +23,7 @@ package enum StoreRecover {
         package var recovered: UInt64 = 0
         /// The number of recovered dead letters.
         package var dead: UInt64 = 0
-        /// The positions of queued entries that could not be read.
+        /// The positions of queued entries and of parked ones that could not be read.
         package var lost: [ClosedRange<UInt64>] = []
         /// The number of entries that left the queue or were dead letters, and that no row accounts for.
         package var unaccounted: UInt64 = 0
@@ -119,12 +119,6 @@ package enum StoreRecover {
         {
             throw HoldfastError.tooNew(version, features).at(path)
         }
-        // Some queues have no known region, so search every page for older rows that map queue numbers to regions.
-        if rows.hasUnnamedQueues {
-            for page in stride(from: 2, to: try pages { () throws(PageError) in try file.pages() }, by: 1) {
-                for pair in try salvagePairs(file, leaf: page) { rows.takeName(pair) }
-            }
-        }
         let meta = source.meta ?? (try? file.newestMeta())
         let journal = JournalRecords.salvage(
             rows.superblock[.journal].flatMap { try? JournalMetadata(decoding: $0.span) },
@@ -132,6 +126,14 @@ package enum StoreRecover {
             in: path
         )
         for change in journal.changes { rows.apply(change) }
+        if !source.isWhole { try rows.takeOverflowValues(in: source.leaves, of: file) }
+        // Some queues have no known region, so search every page for older rows that map queue numbers to regions.
+        if rows.hasUnnamedQueues {
+            for page in stride(from: 2, to: try pages { () throws(PageError) in try file.pages() }, by: 1) {
+                try file.salvage(leaf: page) { rows.takeName($0) }
+            }
+        }
+        rows.forgetRemovedQueues()
         // If journal records were lost, any row may be out of date.
         if !journal.losses.isEmpty { source.isTrusted = false }
         // If more pairs were found than the tables should hold, some pages are from older commits.
@@ -143,7 +145,7 @@ package enum StoreRecover {
         report.damagedPairs = rows.damaged
         if let held = source.pairs, salvage.pairs < held { report.missingPairs = held - salvage.pairs }
         if !source.isTrusted || report.damagedPairs > 0 || report.missingPairs > 0 { rows.distrustSuperblock() }
-        guard !rows.regions.isEmpty || !rows.blocks.isEmpty else {
+        guard !rows.regions.isEmpty || !rows.queuesWithWrites.isEmpty else {
             throw HoldfastError.damaged(
                 "The data file has no readable row or block of a store, so nothing can be recovered. Restore a backup, "
                     + "if one exists."
@@ -215,13 +217,6 @@ extension Source {
     init(all file: PageFile) throws(PageError) { self.init(leaves: Array(2..<max(2, try file.pages()))) }
 }
 
-/// Reads the readable pairs of a leaf page, or only those with `key`.
-func salvagePairs(_ file: PageFile, leaf: UInt64, key: [UInt8]? = nil) throws(HoldfastError) -> [SalvagedPair] {
-    // The largest valid value is a row of the table `lost` that holds a write of the maximum size.
-    let valueMax = OutstandingWrite.valueSizeMax + 1 << 20
-    return try pages { () throws(PageError) in try file.pairs(ofLeaf: leaf, of: key, valueMax: valueMax) }
-}
-
 /// The rows and blocks that were read from a set of leaf pages, with counts of the pages and key-value pairs.
 private struct Salvage {
     private(set) var rows = SalvagedRows()
@@ -232,12 +227,14 @@ private struct Salvage {
 
     init(_ file: PageFile, _ numbers: [UInt64]) throws(HoldfastError) {
         for (index, leaf) in numbers.enumerated() {
-            let pairs = try salvagePairs(file, leaf: leaf)
-            if !pairs.isEmpty { leaves += 1 }
-            self.pairs += UInt64(pairs.count)
-            rows.take(pairs, page: leaf)
+            let before = pairs
+            try file.salvage(leaf: leaf) { pair in
+                pairs += 1
+                rows.take(pair, page: leaf)
+            }
+            if pairs > before { leaves += 1 }
             StoreProgress.note(.salvage, UInt64(index), of: UInt64(numbers.count))
         }
-        rows.finish()
+        try rows.finish(file)
     }
 }
