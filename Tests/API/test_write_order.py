@@ -145,12 +145,18 @@ class OrderTest(EditTest):
         must("drop", store, *EU, "--all", "--yes")
         self.assertIn("orderWarning", must("append", store, *EU, "--as-new", stdin=exported.stdout)[0])
 
-    def test_append_as_new_repeats_its_input_only_as_a_whole(self) -> None:
-        store = self.store("store", puts("k=1", "j=2", "k=3", "i=4"))
-        lines = tool("drain", store, *EU).stdout.splitlines(keepends=True)
-        for end, status, expected in (3, 0, "1 2 3"), (2, 1, "1 2 3"), (4, 0, "1 2 3 1 2 3 4"):
-            outcome = tool("append", store, *EU, "--as-new", "--batch", 1, stdin="".join(lines[:end]))
-            self.assertEqual((outcome.returncode, values(store)), (status, expected))
+    def test_a_second_export_of_an_old_write_does_not_make_it_newer(self) -> None:
+        store = self.store("store", puts("k=old", "k=new"))
+        must("append", store, *EU, "--as-new", stdin=tool("drain", store, *EU).stdout)
+        must("park", store, *EU, "--position", 3, "--yes")
+        outcome = tool("append", store, *EU, "--as-new", stdin=tool("dlq", "export", store, *EU).stdout)
+        self.assertEqual((outcome.returncode, values(store)), (1, "new"))
+
+    def test_a_retry_does_not_order_a_write_by_the_position_that_as_new_gave_it(self) -> None:
+        store, exported = self.store("store", puts("k=new")), tool("drain", self.store("other", puts("k=old")), *EU)
+        must("append", store, *EU, "--as-new", "--force", stdin=exported.stdout)
+        must("park", store, *EU, "--position", 2, "--yes")
+        self.assertEqual(refusal("dlq", "retry", store, *EU, "--all")["code"], "orderUnknown")
 
     def test_a_retry_warns_of_the_writes_that_a_restore_has_hidden(self) -> None:
         store = self.store("store", puts("k=old"))
@@ -161,9 +167,8 @@ class OrderTest(EditTest):
 
 
 class ProgressTest(EditTest):
-    def test_append_as_new_can_be_resumed_and_uses_one_origin(self) -> None:
-        store = self.store("store", puts(*[f"k{n % 2}={n}" for n in range(8)], origin="us"))
-        drained = tool("drain", store, *EU).stdout
+    def resume_as_new(self, store: pathlib.Path, drained: str) -> int:
+        """Pipes entries into a queue that has room for four, and returns the exit code of the advised command."""
         must("region", "limits", store, *EU, "--entries", 4)
         command = [PROGRAMS / "holdfast", "append", store, *EU, "--as-new", "--batch=2", "--format=json"]
         stopped = subprocess.run(
@@ -171,8 +176,18 @@ class ProgressTest(EditTest):
         )
         advice = re.findall(r'holdfast (append [^"]*)', stopped.stderr)
         must("region", "limits", store, *EU, "--none")
-        self.assertEqual(tool(*shlex.split(advice[-1])).returncode, 0)
+        return tool(*shlex.split(advice[-1])).returncode
+
+    def test_append_as_new_can_be_resumed_and_uses_one_origin(self) -> None:
+        store = self.store("store", puts(*[f"k{n % 2}={n}" for n in range(8)], origin="us"))
+        self.assertEqual(self.resume_as_new(store, tool("drain", store, *EU).stdout), 0)
         self.assertEqual((values(store), len(set(queued(store, field="origin")))), ("0 1 2 3 4 5 6 7", 1))
+
+    def test_append_as_new_is_resumed_by_force_only_if_its_unread_input_passes_the_check(self) -> None:
+        drained = tool("drain", self.store("source", puts(*[f"k={n}" for n in range(8)], "last=old")), *EU).stdout
+        for key, expected in ("other", (0, "new 0 1 2 3 4 5 6 7 old")), ("last", (1, "new 0 1")):
+            store = self.store(key, puts(f"{key}=new"))
+            self.assertEqual((self.resume_as_new(store, drained), values(store)), expected)
 
     def test_a_queue_and_its_dead_letters_reach_a_region_that_takes_writes_meanwhile(self) -> None:
         store = self.store("store", puts("import=1", "k=2", "other import=3", "j=4"))

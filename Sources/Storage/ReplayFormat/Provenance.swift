@@ -9,7 +9,7 @@ package struct Provenance: Sendable, Hashable {
     package var position: UInt64
     /// Whether the write first reached the store at this position, so that it belongs behind those at lower positions.
     package var isFirst: Bool
-    /// When this store accepted the write as a new one, or for an ``exported`` entry its enqueue time; nil if unknown.
+    /// When this store accepted the write as a new one; nil if unknown, and ignored if ``store`` is set.
     package var time: Timestamp?
 
     package init(store: StoreID? = nil, queue: UInt32, position: UInt64, isFirst: Bool, time: Timestamp? = nil) {
@@ -20,28 +20,12 @@ package struct Provenance: Sendable, Hashable {
         self.time = time
     }
 
-    /// The provenance of a write that may have been queued again, although no record of that exists.
+    /// The provenance of a write that may have been queued again, from a place that is not known.
     package static func unknown(at position: UInt64) -> Self { Self(queue: 0, position: position, isFirst: false) }
 
-    /// The provenance of an entry that was printed as JSON, which names its region, but not its store.
-    package static func exported(from position: UInt64, of region: String, enqueuedAt: Timestamp?) -> Self {
-        let queue = UInt32(truncatingIfNeeded: XXH3.hash64(region.utf8.span)) | 1
-        return Self(store: StoreID(high: 0, low: 0), queue: queue, position: position, isFirst: false, time: enqueuedAt)
-    }
-
     package var isKnown: Bool { queue != 0 }
-    package var isExported: Bool { store == StoreID(high: 0, low: 0) }
 
     package func isInQueue(of other: Self) -> Bool { queue == other.queue && store == other.store }
-
-    /// Whether this write was ahead of `other` in the same queue, or is that write.
-    ///
-    /// Exports of different stores look alike, so their enqueue times must have the same order as their positions.
-    package func isAhead(of other: Self) -> Bool {
-        guard isInQueue(of: other), position <= other.position else { return false }
-        guard let time, let otherTime = other.time else { return true }
-        return time <= otherTime
-    }
 
     /// The provenance of the write that was `count` positions behind this one, and was accepted at the same time.
     package func advanced(by count: UInt64) -> Self {

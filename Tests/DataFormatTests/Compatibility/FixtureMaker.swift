@@ -276,7 +276,9 @@ struct FixtureMaker {
             configuration.regions = regions
             _ = try await controller.configure(configuration)
         }
-        let source = Provenance.exported(from: 2, of: "sa", enqueuedAt: Timestamp(milliseconds: 5000))
+        // Release 1.2.0 records this for an entry that was exported from the region "sa".
+        var source = Provenance(store: StoreID(high: 0, low: 0), queue: 0x8FF0_6FDD, position: 2, isFirst: false)
+        source.time = Timestamp(milliseconds: 5000)
         let requeue = Requeue(sources: [Requeue.Source(source, count: 2)])
         _ = try await LocalQueues(controller).append(writes(2...4), to: ["sa"], as: requeue, ifEpoch: nil)
         await controller.close()

@@ -30,8 +30,6 @@ final class AppendCommits {
         var places: [InputPlace] = []
         /// Set if any of the writes has been in a queue before.
         var requeue: Requeue?
-        /// The number of writes for which `requeue` has a source; they are the first ones of the batch.
-        var sourceCount = 0
         /// Those of the writes that `--as-new` must check.
         var old: [AppendOrder.OldWrite] = []
     }
@@ -56,8 +54,6 @@ final class AppendCommits {
     private(set) var bytes = 0
     /// The retained input objects of the batch in flight (or whose commit failed), and of the batch being filled.
     private var kept: (submitted: [Kept], next: [Kept]) = ([], [])
-    /// The full batches that wait for more input, because ``AppendOrder`` cannot decide on them yet.
-    private var held: [(batch: Batch, objects: [Kept])] = []
     /// How many writes have been submitted and how many committed, each with the input location of the last one.
     private var submitted: (count: UInt64, last: InputPlace?) = (0, nil)
     private var finished: (count: UInt64, last: InputPlace?) = (0, nil)
@@ -81,7 +77,7 @@ final class AppendCommits {
     /// The number of writes in finished commits.
     var committed: UInt64 { finished.count }
     /// The retained input objects whose writes have not been committed.
-    var uncommitted: [InputObject] { (kept.submitted + held.flatMap(\.objects) + kept.next).map(\.object) }
+    var uncommitted: [InputObject] { (kept.submitted + kept.next).map(\.object) }
     /// Whether the writes have no identity, so that a second run would queue them twice.
     private var areNew = false
 
@@ -104,10 +100,6 @@ final class AppendCommits {
         let (isEntry, old) = (decoder.wasEntry, AppendOrder.oldWrite(write, object, decoder))
         if batch.requeue == nil, decoder.hasOldWrites || old != nil { batch.requeue = Requeue() }
         if let old { batch.old.append(old) }
-        if let source = old?.source, batch.sourceCount == count {
-            batch.requeue?.sources.extend(by: source)
-            batch.sourceCount += 1
-        }
         if isEntry || keepsText { kept.next.append((count, object, isEntry)) }
         switch write {
         case .known(let write): batch.known.append(write)
@@ -121,7 +113,7 @@ final class AppendCommits {
 
     /// Advice on how to resume after malformed input at `place`, as part of a sentence.
     func resumeAdvice(after place: InputPlace) -> String {
-        let first = (held.first?.batch ?? batch).places.first ?? place
+        let first = batch.places.first ?? place
         return areNew && first.line > 1
             ? "run the input from \(first.name.lowercased()) on" : "run the same input again"
     }
@@ -132,25 +124,17 @@ final class AppendCommits {
         guard count > 0 else { return }
         let access = try await store.opened()
         try await order?.check(batch.old, in: access, progress: progressText)
-        held.append((batch, kept.next))
-        (batch, bytes, kept.next) = (Batch(), 0, [])
-        // The producer may be waiting for an acknowledgement, and send no more input.
-        if order?.awaitsRepetition == true, call.printsAcks { try order?.checkRepetition(progress: progressText) }
-        while order?.awaitsRepetition != true, !held.isEmpty {
-            try await finish()
-            let next = held.removeFirst()
-            let commit = Task { [call, batch = next.batch] in try await call.commit(batch, to: access) }
-            running.withLock { $0 = commit }
-            submitted = (submitted.count + UInt64(next.batch.places.count), next.batch.places.last)
-            kept.submitted = next.objects
+        if batch.old.contains(where: \.isEntry) {
+            // Without a source, a later retry or move would take the new positions for the order of these writes. The
+            // numbers are consecutive, so that the store records the whole input as one run.
+            batch.requeue = Requeue(sources: [Requeue.Source(.unknown(at: submitted.count + 1), count: UInt32(count))])
         }
-    }
-
-    /// Commits the rest at the end of the input, and throws if batches still wait for more of it.
-    func submitLast() async throws {
-        try await submit()
-        try await finish()
-        if !held.isEmpty { try order?.checkRepetition(progress: progressText) }
+        let commit = Task { [call, batch] in try await call.commit(batch, to: access) }
+        running.withLock { $0 = commit }
+        submitted = (submitted.count + UInt64(count), batch.places.last)
+        kept = (submitted: kept.next, next: [])
+        batch = Batch()
+        bytes = 0
     }
 
     /// Waits for the commit in flight, if there is one, and adds its receipts to the totals.

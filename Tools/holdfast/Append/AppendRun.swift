@@ -100,7 +100,8 @@ final class AppendRun {
                 try checkSignal()
                 try await commits.submit()
             }
-            try await commits.submitLast()
+            try await commits.submit()
+            try await commits.finish()
         } catch {
             try? skipped.end()
             throw error
@@ -182,15 +183,46 @@ final class AppendRun {
         } else {
             unqueued.discard()
         }
-        if let path = unqueued.finish(reportingIn: &failure) {
+        let saved = unqueued.finish(reportingIn: &failure)
+        let force = command.force || adviseOnOrder(saved: saved, in: &failure)
+        if let path = saved {
             // A proxy would refuse batches of the same size again.
             let isTooLarge = (error as? HoldfastError)?.field == NodeClient.proxyLimit
             let smaller = isTooLarge ? " --batch \(max(1, (self.command.batch ?? Self.batchEntries) / 8))" : ""
-            let command = commandLine(for: path, command.regions, asNew: command.asNew) + smaller
+            let command = commandLine(for: path, command.regions, asNew: command.asNew, force: force) + smaller
             if failure.next == nil { failure.next = command } else { failure.append("Queue it later with: \(command)") }
         }
         interrupted?.failure = failure
         return interrupted ?? failure
+    }
+
+    /// Explains how to resume `--as-new`, and returns whether the rest of the input may skip the check of the order.
+    ///
+    /// A second run cannot tell this run's writes from newer ones, so this run checks the rest for it.
+    ///
+    /// `saved`: The file with the rest of a pipe.
+    private func adviseOnOrder(saved: String?, in failure: inout Failure) -> Bool {
+        guard let order, order.hasReadQueues, commits.committed > 0 else { return false }
+        let input = command.file.flatMap { $0 == "-" ? nil : $0 } ?? "/dev/stdin"
+        guard let file = isStream ? saved : input else { return false }
+        guard order.accepts(file: file) else {
+            failure.append(
+                "The rest of the input has not passed the check for newer writes. Compare it with the queue yourself, "
+                    + "because it needs --force if it shares a key with the part that is now queued."
+            )
+            return false
+        }
+        failure.append(
+            "The rest of the input has passed the check for newer writes, so append it with --force, before anything "
+                + "else writes its keys."
+        )
+        // The forced command will not warn.
+        for region in command.regions {
+            if let warning = order.warning(for: region, count: max(read, commits.committed + unqueued.count)) {
+                failure.append(warning)
+            }
+        }
+        return true
     }
 
     /// Throws if exported entries were ignored as duplicates by a queue from which `drain` may have removed them.
@@ -213,15 +245,15 @@ final class AppendRun {
                 + "them with --as-new."
         )
         let path = unqueued.finish(reportingIn: &failure)
-        failure.next = path.map { commandLine(for: $0, drained, asNew: true) }
+        failure.next = path.map { commandLine(for: $0, drained, asNew: true, force: false) }
         throw failure
     }
 
     /// The command that queues the file at `path`.
-    private func commandLine(for path: String, _ regions: [RegionID], asNew: Bool) -> String {
+    private func commandLine(for path: String, _ regions: [RegionID], asNew: Bool, force: Bool) -> String {
         let identity =
             asNew
-            ? ["--as-new"] + (command.force ? ["--force"] : [])
+            ? ["--as-new"] + (force ? ["--force"] : [])
             : command.incarnation.map { ["--incarnation \($0)"] } ?? []
         let guarded = command.epoch.ifEpoch.map { ["--if-epoch \($0)"] } ?? []
         let options = regions.map { "--region \($0)" } + identity + guarded

@@ -113,10 +113,8 @@ package struct InputWrites {
     /// Whether identities in the input are ignored, so that the store assigns a new identity to every write.
     private let ignoresIdentities: Bool
     /// Whether the last object had a position, as the entries that `drain` and `records` print do.
-    package var wasEntry: Bool { lastPlace.position != nil }
-    /// The position and the enqueue time that the last object had.
-    package private(set) var lastPlace: (position: UInt64?, enqueuedAt: Timestamp?) = (nil, nil)
-    /// Whether any object so far had either of them, which shows that a queue has accepted it before.
+    package private(set) var wasEntry = false
+    /// Whether any object so far had a position or an enqueue time, which shows that a queue has accepted it before.
     package private(set) var hasOldWrites = false
     /// The identity that the last object had, if it was ignored.
     package private(set) var ignoredIdentity: WriteIdentity?
@@ -128,7 +126,7 @@ package struct InputWrites {
     /// Decodes the next object.
     package mutating func decode(_ object: InputObject) throws(MalformedLine) -> InputWrite {
         let fields = try WriteFields(object, before: origin)
-        lastPlace = (fields.position, fields.enqueuedAt)
+        wasEntry = fields.position != nil
         if fields.position != nil || fields.enqueuedAt != nil { hasOldWrites = true }
         let hasNone = ignoresIdentities || fields.origin == nil && fields.sequence == nil && fields.incarnation == nil
         guard hasNone, incarnation == nil, haveIdentities != true else {
