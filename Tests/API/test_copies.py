@@ -78,3 +78,15 @@ class DumpTest(EditTest):
             digest = xxhash.xxh3_128_digest(digest + line.encode())
         dump = "\n".join([*lines, json.dumps(trailer | {"digest": digest.hex()})])
         self.assertEqual(must("load", self.directory / "loaded", stdin=dump)["entries"], 1)
+
+    def test_a_large_object_that_is_not_part_of_a_dump_is_refused_in_little_memory(self) -> None:
+        header = tool("dump", self.store("store")).stdout.splitlines(keepends=True)[0]
+        command = ["prlimit", f"--data={160 << 20}", PROGRAMS / "holdfast", "load", self.directory / "loaded"]
+        for name, text in [
+            ("numbers", '{"dump":"holdfast","regions":[' + "0," * 40_000_000 + "0]}"),
+            ("indented", '{\n  "rows": [\n' + '    {"a": 1},\n' * 5_000_000 + "    0\n  ]\n}"),
+            ("after a header", header + '{"rows":[' + "0," * 4_000_000 + "0]}"),
+        ]:
+            with self.subTest(name):
+                outcome = subprocess.run(command, input=text, capture_output=True, text=True, check=False)
+                self.assertEqual(outcome.returncode, 65, outcome.stderr[:200])

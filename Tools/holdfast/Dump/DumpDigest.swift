@@ -32,7 +32,7 @@ struct DumpDigest {
         // Fast path: a program that preserved the header's layout can have changed only strings with escapes or
         // non-ASCII characters. Most lines of an unchanged dump therefore need not be parsed a second time.
         let isPlain = keepsLayout == true && object.isAlone && !text.contains { $0 >= 0x7F || $0 == UInt8(ascii: "\\") }
-        let printed = isPlain ? text : (try? JSON(object, valuesMax: .max)).map { Self.printedForm($0).text } ?? text
+        let printed = isPlain ? text : DumpReader.parse(object).map { Self.printedForm($0).text } ?? text
         if keepsLayout == nil { keepsLayout = printed == text }
         if restored == nil, printed != text { restored = verbatim }
         verbatim.take(text)

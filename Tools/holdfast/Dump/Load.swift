@@ -42,8 +42,7 @@ struct Load: ParsableCommand, Interruptible {
     }
 
     func run() throws {
-        // Releases up to 1.1.0 list every gap in the header and in the trailer, which needs 1 GiB for 16 million.
-        var objects = try ObjectReader(file, areCommands: true, lengthMax: 1 << 30)
+        var objects = try DumpReader(file)
         var loader: StoreLoader?
         var digest = DumpDigest()
         var line: UInt64 = 0
@@ -55,7 +54,7 @@ struct Load: ParsableCommand, Interruptible {
                 digest.take(object)
                 continue
             }
-            guard let json = try? JSON(object, valuesMax: .max), let members = json.members else {
+            guard let members = DumpReader.parse(object)?.members else {
                 // If this is the last line, the dump was truncated in the middle of it.
                 if loader != nil, try objects.next() == nil { throw cut(line) }
                 throw malformed(line, InputHint.fault(object)?.reason ?? "it is not a JSON object")
@@ -83,7 +82,7 @@ struct Load: ParsableCommand, Interruptible {
     }
 
     /// Throws if anything follows the trailer, such as another dump.
-    private func checkEnd(_ objects: inout ObjectReader) throws {
+    private func checkEnd(_ objects: inout DumpReader) throws {
         guard let object = try objects.next() else { return }
         throw malformed(object.line, "it follows the trailer, which must be the last line; load one dump at a time")
     }

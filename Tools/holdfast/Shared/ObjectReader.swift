@@ -61,6 +61,9 @@ struct ObjectReader {
     /// The next object in the input that is already buffered; nil if the buffer holds no complete object.
     mutating func nextBuffered() -> InputObject? { splitter.next() }
 
+    /// The text so far of the object for which ``nextBuffered()`` needs more input.
+    var incompleteText: ArraySlice<UInt8> { splitter.incompleteText }
+
     mutating func readPiece() throws(Failure) {
         let piece: [UInt8]
         do throws(SystemError) {

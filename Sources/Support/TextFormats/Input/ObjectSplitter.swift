@@ -83,6 +83,9 @@ package struct ObjectSplitter {
         return whole(scan)
     }
 
+    /// The text so far of the object for which ``next()`` needs more input.
+    package var incompleteText: ArraySlice<UInt8> { bytes[(scan?.start ?? index)...] }
+
     // MARK: Objects
 
     private mutating func object(_ text: ArraySlice<UInt8>, _ scan: ObjectScan) -> InputObject {
