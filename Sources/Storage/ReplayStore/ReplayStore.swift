@@ -133,6 +133,11 @@ package final class ReplayStore: Sendable {
             try serve(groupCommit, path, opening, cluster, options, prepare, &directory, opened)
         } catch {
             failure = error.at(path)
+            // These refusals precede the first commit, and must not make a closed store look crashed.
+            let refusals: [HoldfastError.Code] = [
+                .alreadyExists, .backup, .formatTooNew, .invalidConfiguration, .logWentBack, .replicatedStore,
+            ]
+            if refusals.contains(error.code) { directory?.noteUnchanged() }
         }
         // `serve` has released its references to the LMDB environment. Close the environment, then unlock the
         // directory, and only then report a failure or the close, because the caller may reopen the store at once.

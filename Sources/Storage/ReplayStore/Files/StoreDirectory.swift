@@ -181,6 +181,9 @@ package final class StoreDirectory: Sendable {
     /// Records a clean shutdown in the LOCK file, so that the next open does not have to verify every leaf.
     package func noteClosed() { held.withLock { try? $0.lock?.noteClosed() } }
 
+    /// Restores the LOCK file's record of a clean shutdown, which locking has erased, if the store was not changed.
+    package func noteUnchanged() { if saysClosed { noteClosed() } }
+
     /// Rejects a data file with damage that could crash the process inside LMDB.
     ///
     /// It reads every branch page. After an unclean shutdown it also reads every leaf, because a damaged leaf may have

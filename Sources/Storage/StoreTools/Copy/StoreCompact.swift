@@ -111,6 +111,7 @@ package enum StoreCompact {
         } catch {
             let failure = explained(error, path)
             try? held.removeLeftovers()
+            if failure.code != .damaged { held.noteUnchanged() }
             throw failure
         }
         FaultPoint.reach(.compactCopy)
