@@ -74,7 +74,10 @@ import Testing
         for (subcommand, said) in zip(subcommands, said) {
             let outcome = try Self.bound(words(subcommand))
             #expect(outcome.status == 0 && said.status == 0, "\(subcommand): \(outcome.errorOutput)")
-            #expect(outcome.output == said.output, "\(subcommand)")
+            // Without LOCK, `info` cannot tell how the store was closed.
+            let shutdown = /"closedCleanly":\w+|last shutdown.*/
+            let outputs = [outcome, said].map { hasLock ? $0.output : $0.output.replacing(shutdown, with: "") }
+            #expect(outputs[0] == outputs[1], "\(subcommand)")
         }
         for subcommand in clocked {
             let outcome = try Self.bound(words(subcommand))

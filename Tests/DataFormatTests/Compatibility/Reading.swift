@@ -65,6 +65,7 @@ struct Reading {
 
     private static let fleeting: Set<String> = [
         "store", "lmdb", "zstd", "open", "openedBy", "formatVersion", "limitUse", "path", "message", "action",
+        "closedCleanly",
     ]
 
     /// A line without the values that depend on the time, the path or a library.

@@ -57,8 +57,11 @@ struct Diagnostics {
         }
         do throws(SystemError) {
             holder = try DirectoryLock.user(of: store).map(Advice.owner)
-            let held = holder.map { "A process has the store open; LOCK was last written by \($0)." }
-            note(.ok, "lock", held ?? "No process has the store open.")
+            if let holder {
+                note(.ok, "lock", "A process has the store open; LOCK was last written by \(holder).")
+            } else {
+                checkLastShutdown()
+            }
         } catch {
             note(.warn, "lock", "LOCK cannot be read: \(error.description).", "Run as the store's owner.")
         }
@@ -70,6 +73,16 @@ struct Diagnostics {
         } catch {
             note(.fail, "versions", error.message)
         }
+    }
+
+    private mutating func checkLastShutdown() {
+        let shutdown = LastShutdown(of: store)
+        let message = "No process has the store open. Last shutdown: \(shutdown.text)."
+        guard shutdown == .unclean else { return note(.ok, "lock", message) }
+        let action =
+            "A crash alone needs no repair, but keep all files of the directory together. To look for damage, run: "
+            + "holdfast check \(shellQuoted(store)) --level deep"
+        note(.warn, "lock", message, action)
     }
 
     /// Reports `lock.mdb` or `reserve` if it is a symbolic link or a directory instead of a regular file.

@@ -15,6 +15,9 @@ struct Info: ParsableCommand {
             the Prometheus text format, for example for the textfile collector of the node exporter. For a snapshot \
             file of a RaftPlug, it also shows the member, the log index, and whether the snapshot is a rollback.
 
+            If no process has the store open, it says whether the last one closed it cleanly. In JSON, closedCleanly \
+            is null while the store is open, or if its files do not say.
+
             Examples:
               holdfast info ./store
               holdfast info ./store --format prometheus > holdfast.prom
@@ -42,6 +45,7 @@ struct Info: ParsableCommand {
         let size = try snapshot.map { UInt64($0.fileBytes) } ?? reader.size()
         let (superblock, machine) = (state.superblock, state.machine)
         let user = try StoreLocation(argument.given).owner()
+        let shutdown = user == nil && FileSystem.isDirectory(argument.store) ? LastShutdown(of: argument.store) : nil
         let mode = superblock.mode == .local ? "local" : "replicated"
         let primary = machine.actingPrimary
         let format = format.flatMap { Format(rawValue: $0.rawValue) } ?? (Output.isTerminal ? .table : .json)
@@ -60,6 +64,7 @@ struct Info: ParsableCommand {
                 Field("lmdb", LMDB.Environment.version), Field("zstd", FrameCodec.version),
                 Field(json: "open", user != nil),
                 Field("openedBy", user, as: "opened by", user.map(Advice.owner) ?? "no process"),
+                Field("closedCleanly", shutdown?.isClean, as: "last shutdown", shutdown?.text),
             ] + more
         )
     }
