@@ -8,7 +8,7 @@ extension DeadLetterQueue {
             commandName: "show",
             abstract: "Print one dead letter in full.",
             discussion: """
-                The value is printed only with --values. Works while another process has the store open.
+                A script gets the value only with --values. Works while another process has the store open.
 
                 Example:
                   holdfast dlq show ./store --region eu-west-1 --position 17 --values utf8
@@ -20,8 +20,8 @@ extension DeadLetterQueue {
         var region: RegionID
         @Option(help: "The position that the write had in the queue.")
         var position: UInt64
-        @Option(help: "How the value is printed.")
-        var values = ValueForm.lengthAndHash
+        @Option(help: "How the value is printed (default: utf8 in a table on a terminal, otherwise len-hash).")
+        var values: ValueForm?
         @OptionGroup var format: FormatOption
 
         func run() throws {
@@ -32,7 +32,7 @@ extension DeadLetterQueue {
                 return false
             }
             guard let found else { return try selection.checkLetters([], region, argument.store) }
-            try format.forObject.print(found.fields(values))
+            try format.forObject.print(found.fields(values ?? format.defaultValueForm(forScripts: .lengthAndHash)))
         }
     }
 }

@@ -31,12 +31,12 @@ struct Get: ParsableCommand {
     var incarnation: UInt64?
     @Option(help: ArgumentHelp("The write's sequence number.", valueName: "n"))
     var sequence: UInt64?
-    @Option(help: "How the value is printed.")
-    var values = ByteForm.base64
+    @Option(help: "How the value is printed (default: utf8 in a table on a terminal, otherwise base64).")
+    var values: ByteForm?
     @OptionGroup var format: FormatOption
 
     func validate() throws {
-        try values.check("get")
+        try values?.check("get")
         guard position != 0 else { throw ValidationError("Positions start at 1.") }
         let isValid =
             position == nil ? origin != nil && sequence != nil : origin == nil && sequence == nil && incarnation == nil
@@ -51,6 +51,7 @@ struct Get: ParsableCommand {
         } else {
             entry = try search.entry(at: position ?? 0)
         }
-        try format.forObject.print(entry.json(region, values.form), entry.cells(region, values.form))
+        let form = values?.form ?? format.defaultValueForm(forScripts: .base64)
+        try format.forObject.print(entry.json(region, form), entry.cells(region, form))
     }
 }

@@ -29,6 +29,13 @@ extension ByteForm {
     }
 }
 
+extension FormatOption {
+    /// The form of a single value without `--values`: text in a table on a terminal, and otherwise `forScripts`.
+    func defaultValueForm(forScripts: ValueForm) -> ValueForm {
+        Output.isTerminal && forObject == .table ? .utf8 : forScripts
+    }
+}
+
 extension QueueEntry {
     func cells(_ region: RegionID, _ form: ValueForm) -> [Field] {
         [Field("region", region), Field("position", position)] + write.cells(form, enqueuedAt)
