@@ -258,10 +258,10 @@ import Testing
         let subcommands = [
             "init", "append", "info", "queues", "records", "get", "lost", "diff", "drain", "ack", "dump", "load",
             "check", "compact", "backup", "restore", "recover", "region", "history", "doctor", "version", "replay",
-            "dlq",
+            "dlq", "snapshot",
         ]
         // The first help screen and the completions leave out these subcommands.
-        let rare = ["digest", "simulate", "snapshot", "upgrade"]
+        let rare = ["digest", "simulate", "upgrade"]
         let screen = try Tool.run(["--help"]).lines
         for subcommand in subcommands { #expect(screen.contains { $0.hasPrefix("  \(subcommand) ") }, "\(subcommand)") }
         for subcommand in rare { #expect(!screen.contains { $0.hasPrefix("  \(subcommand) ") }, "\(subcommand)") }

@@ -19,7 +19,7 @@ import ToolOptions
             Subcommands also accept the URL of a holdfast-node in place of a directory, except for those that work on \
             the files: \(RemoteNode.localSubcommands.sorted().joined(separator: ", ")).
 
-            Four rarely needed subcommands are not listed below: digest, simulate, snapshot and upgrade. Use \
+            Three rarely needed subcommands are not listed below: digest, simulate and upgrade. Use \
             'holdfast help <subcommand>' to read about them.
 
             Results go to standard output, and everything else goes to standard error. Exit codes: 0 success, 1 \

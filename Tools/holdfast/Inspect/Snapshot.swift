@@ -12,8 +12,7 @@ struct Snapshot: ParsableCommand {
 
             Example:
               holdfast snapshot ./store
-            """,
-        shouldDisplay: false
+            """
     )
 
     @OptionGroup var argument: StorePath
