@@ -245,6 +245,8 @@ public struct HoldfastError: Error, Sendable, Hashable {
         case readOnly
         /// Pages of the data file are damaged.
         case pages
+        /// A file of the journal is missing or too short, as in an incomplete copy of the directory.
+        case incompleteJournal
         /// The copy of a store failed verification, so the commands that the message suggests are to be run on the
         /// source.
         case copy

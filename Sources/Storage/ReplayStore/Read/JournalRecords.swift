@@ -39,9 +39,14 @@ package enum JournalRecords {
                 (last, memtable.transaction) = (number, transaction)
             }
         } catch {
-            if case .system(let error)? = error as? JournalError { throw HoldfastError(error) }
-            if besideWriter, case .missing(let path)? = error as? JournalError { throw .removed(path) }
-            throw .journal("\(error)", in: directory)
+            switch error as? JournalError {
+            case .system(let error): throw HoldfastError(error)
+            case .missing(let path) where besideWriter: throw .removed(path)
+            case .missing: throw .incompleteJournal("\(error)", in: directory)
+            case .wrongSize(_, let size, let expected) where size < expected:
+                throw .incompleteJournal("\(error)", in: directory)
+            default: throw .journal("\(error)", in: directory)
+            }
         }
         if let skipped {
             guard !besideWriter else { return (memtable, last) }
@@ -99,6 +104,18 @@ extension HoldfastError {
                 + "memory, and writes it to data.mdb with its next change, or when it closes the store. Do not kill it. "
                 + "Then try again."
         )
+    }
+
+    /// The error for a journal whose files may still be complete elsewhere, so that a recovery is the last resort.
+    fileprivate static func incompleteJournal(_ what: String, in directory: String) -> Self {
+        HoldfastError(
+            code: .damaged,
+            message:
+                "The journal in '\(directory)' cannot be read: \(what). Nothing was changed. First fetch all files "
+                + "journal.* from where data.mdb came from, because they have the newest writes. If that store has "
+                + "been in use since, copy it again. Only if the files are gone, run 'holdfast recover STORE --to "
+                + "NEW', which makes a store without those writes."
+        ).because(.incompleteJournal)
     }
 
     /// The error for a journal with a damaged record.

@@ -7,6 +7,11 @@ package enum BackupFile {
         guard let bytes = try? File(regular: path, 0).read(atMost: 512) else { return nil }
         let name = "'\(printable(path))'"
         if FileKind.isDataFile(bytes) {
+            // Copying this file alone would leave a journal beside it behind.
+            if path.split(separator: "/").last == "data.mdb" {
+                return "\(name) is only one file of a store or a backup. Give its directory, "
+                    + "'\(printable(FileSystem.parent(of: path)))'."
+            }
             return "\(name) is the data file of a backup. Put it into a directory under the name data.mdb, and restore "
                 + "that directory: mkdir DIR && cp FILE DIR/data.mdb"
         }

@@ -26,6 +26,7 @@ extension HoldfastError {
         case .unknownRegion, .illegalTransition, .noSecondaryAvailable, .staleEpoch: "holdfast region status \(store)"
         // Suggest no check after `recover` has failed, because `recover` has already read every page.
         case .damaged where HoldfastTool.subcommand == "recover": nil
+        case .damaged where reason == .incompleteJournal: "ls -la \(store)"
         // Only a deep check finds damaged pages.
         case .damaged where reason == .pages: "holdfast check \(store) --level deep"
         case .poisoned where cause == .damaged: "holdfast check \(store) --level deep"
@@ -94,10 +95,12 @@ enum Advice {
     }
 
     /// The command line as it was typed, quoted for the shell, leaving out `option` and its value if one is given.
-    static func typed(without option: String? = nil) -> String {
+    ///
+    /// `replacements`: For each argument that was wrong, the one to print instead.
+    static func typed(without option: String? = nil, replacing replacements: [String: String] = [:]) -> String {
         var words: [String] = ["holdfast"]
         var skips = false
-        for word in CommandLine.arguments.dropFirst() {
+        for word in CommandLine.arguments.dropFirst().map({ replacements[$0] ?? $0 }) {
             defer { skips = word == option }
             guard !skips, word != option, option.map({ !word.hasPrefix($0 + "=") }) ?? true else { continue }
             // Options are printed unchanged; other words may need quotes.

@@ -16,6 +16,10 @@ extension PlugSnapshot {
                 + "cluster, give the directory of a running member. Otherwise, copy the data into a new directory."
             return (message, snapshot.extraction)
         }
+        if let directory = StoreLocation.directory(ofFile: path) {
+            let message = "'\(path)' is only one file of a store. Give the store's directory, '\(directory)'."
+            return (message, Advice.typed(replacing: [path: directory]))
+        }
         // `restore` recognises more kinds of files.
         if HoldfastTool.subcommand == "restore" { return nil }
         let advice =

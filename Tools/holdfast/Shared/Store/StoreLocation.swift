@@ -28,6 +28,16 @@ struct StoreLocation: Sendable {
         (store, socket) = (path, Self.current(parent) == real ? parent : path)
     }
 
+    /// The directory of the store or the replica that a file belongs to; nil if it is not one of a store's files.
+    static func directory(ofFile path: String) -> String? {
+        let name = String(path.split(separator: "/").last ?? "")
+        let parent = FileSystem.parent(of: path)
+        guard [DataFile.name, DataFile.reserveName, "lock.mdb", "LOCK"].contains(name) || name.hasPrefix("journal."),
+            FileSystem.exists(parent + "/" + DataFile.name)
+        else { return nil }
+        return StoreLocation(parent).socket
+    }
+
     /// Opens the store for reading, without waiting for a replica to catch up with its log.
     func openReader() throws(HoldfastError) -> StoreReader {
         if isRemote { return try RemoteNode(store).openReader() }
