@@ -87,6 +87,11 @@ struct Recover: ParsableCommand, Interruptible {
         try say("\(report.leaves) leaf pages were read\(damaged)")
         for loss in report.journalLosses { try say("In the journal, \(loss).") }
         try say(
+            if: !report.journalLosses.isEmpty,
+            "The journal has the newest writes. If you recovered a copy, fetch the original's files journal.*, and "
+                + "check the copy again before you use this result."
+        )
+        try say(
             if: report.missingPairs > 0,
             "Leaf pages with \(counted(report.missingPairs, "row")) could not be read. In addition to the "
                 + "entries listed as lost, write identities, events, dead letters or settings may be missing."
