@@ -24,7 +24,7 @@ package final class StoreLoader {
     /// The checksums of the rows added so far, against which the completed store is verified.
     private var carried = CarriedRows()
     private let numbers: Set<UInt32>
-    /// The number of loaded entries.
+    /// The number of loaded entries, from which ``finish(_:leftMeanwhile:backedUp:)`` deducts those that it discards.
     package private(set) var entries: UInt64 = 0
 
     private struct LoadingQueue {
@@ -239,12 +239,14 @@ package final class StoreLoader {
                 throw Self.malformed("the row of region '\(region)' does not match the header.")
             }
             if let last = lasts[region] {
+                let loaded = queue.entries
                 guard queue.leave(through: last) else {
                     throw Self.malformed(
                         "position \(last) of region '\(region)' has left the queue according to the "
                             + "trailer, but is in the dump."
                     )
                 }
+                entries -= loaded - queue.entries
                 Self.acknowledge(&row, leaving: queue)
             }
             // If the queue ends with a gap, its chain ends with the digest after that gap.
