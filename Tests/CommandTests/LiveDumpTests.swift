@@ -113,6 +113,28 @@ private struct StandingDump {
         #expect(loaded["ap"]?["entries"] == 40 && loaded["ap"]?["drained"] == 0 && loaded["us"]?["accepted"] == 0)
     }
 
+    @Test("a dump omits dead letters that were parked after its start, and fails if unread ones were retried")
+    func manyDeadLetters() async throws {
+        let store = try ToolStore()
+        let controller = try await RegionFailoverController.open(at: store.path, options: .testing())
+        // The dead letters are more than a dump reads with its header, and one entry stays between the last of them.
+        try await controller.append((1...12).map { Noise.write($0, 1 << 20) }, to: "eu")
+        await controller.close()
+        try store.run("park", "--region", "eu", "--to", "10", "--yes")
+        try store.run("park", "--region", "eu", "--position", "12", "--yes")
+        let first = try StandingDump(store)
+        #expect(try store.run("park", "--region", "eu", "--position", "11", "--yes").status == 0)
+        let (status, output, errorOutput) = try first.end()
+        try #require(status == 0, "\(errorOutput)")
+        let row = try #require(try loaded(store, output)["eu"])
+        #expect(row["entries"] == 1 && row["dead"] == 11)
+
+        try FileManager.default.removeItem(atPath: store.directory.appending("loaded"))
+        let second = try StandingDump(store)
+        #expect(try Tool.run(["dlq", "retry", store.path, "--region", "eu", "--position", "12"]).status == 0)
+        #expect(try isRefused(second, "retried"))
+    }
+
     private func loaded(_ store: ToolStore, _ dump: String) throws -> [String: [String: Int]] {
         let path = store.directory.appending("loaded")
         let load = try Tool.run(["load", path], input: dump)
@@ -123,6 +145,8 @@ private struct StandingDump {
             let row = try object(line) ?? [:]
             numbers[row["region"] as? String ?? ""] = row.compactMapValues { $0 as? Int }
         }
+        let entries = numbers.values.reduce(0) { $0 + ($1["entries"] ?? 0) }
+        #expect(try object(load.output)?["entries"] as? Int == entries)
         return numbers
     }
 

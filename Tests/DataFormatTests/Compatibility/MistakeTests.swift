@@ -21,13 +21,14 @@ import Testing
             case .backup: _ = try StoreBackup.make(of: path, at: new, time: time)
             case .restore: _ = try StoreBackup.restore(path, to: new, as: .random())
             case .load:
-                let header = try StoreReader.open(path).dumpHeader()
+                let reader = try StoreReader.open(path)
+                let header = try reader.dumpHeader()
                 let contents = try QueueContents.read(storeAt: path)
                 let loader = try StoreLoader(new, regions: header.regions)
                 for region in header.regions {
                     for entry in contents[region.region]?.entries ?? [] { try loader.add(entry, to: region.region) }
                 }
-                for row in header.rows { try loader.add(table: row.table, key: row.key, value: row.value) }
+                try reader.forEachRow(of: header, loader.add)
                 _ = try loader.finish(new, leftMeanwhile: [])
             case .recover: _ = try StoreRecover.run(path, to: new, now: time)
             }

@@ -64,7 +64,7 @@ enum KillTask {
         for region in header.regions {
             for entry in contents[region.region]?.entries ?? [] { try loader.add(entry, to: region.region) }
         }
-        for row in header.rows { try loader.add(table: row.table, key: row.key, value: row.value) }
+        try reader.forEachRow(of: header, loader.add)
         _ = try loader.finish(destination, leftMeanwhile: [])
     }
 }

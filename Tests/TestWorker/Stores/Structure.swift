@@ -65,7 +65,11 @@ enum Structure {
         }
         tell("dump") { () throws(HoldfastError) in
             var found = Digest()
-            for row in try reader.dumpHeader().rows { found.add(Array(row.table.name.utf8), row.key, row.value) }
+            do {
+                try reader.forEachRow(of: try reader.dumpHeader()) { found.add(Array($0.name.utf8), $1, $2) }
+            } catch {
+                throw error as? HoldfastError ?? HoldfastError(code: .ioFailed, message: "\(error)")
+            }
             return found
         }
         for table in [Table.lost, .controller, .superblock, .dictionaries, .raft] {

@@ -14,9 +14,10 @@ struct Dump: ParsableCommand, Interruptible {
             to the store: the header records the last position to dump for each region, and the trailer lists the \
             entries that were acknowledged during the dump.
 
-            If entries are drained, parked or dropped before they can be read, the dump stops with exit code 75. Run \
-            it again, use --consistent, or dump a copy made by 'holdfast backup'. If a block is damaged or missing, or \
-            a region's metadata row is older than its queue, the dump stops at that point with exit code 65.
+            If entries are drained, parked or dropped before they can be read, or dead letters are retried or dropped, \
+            the dump stops with exit code 75. Run it again, use --consistent, or dump a copy made by 'holdfast \
+            backup'. If a block is damaged or missing, or a region's metadata row is older than its queue, the dump \
+            stops at that point with exit code 65.
 
             The store can also be a snapshot file of a RaftPlug. If its trailer, size or checksum is wrong, the \
             command prints what it can read, and exits with code 65.
@@ -64,7 +65,7 @@ struct Dump: ParsableCommand, Interruptible {
             for line in header.lines { try printer.structure(line) }
             var left: [JSON] = []
             for region in header.regions { left += try dump(region, of: header, reader, &printer) }
-            for row in header.rows { try printer.structure(Self.json(row)) }
+            try reader.forEachRow(of: header) { try printer.structure(Self.json((table: $0, key: $1, value: $2))) }
             try printer.end(left)
         } catch {
             // Print all valid lines before the error is reported.

@@ -42,24 +42,19 @@ package struct DumpHeader: Sendable {
     package var store: StoreID
     package var created: Timestamp
     package var regions: [Region] = []
-    /// Every row that is neither a block nor derived from one: the table, the key, and the stored value.
-    package var rows: [(table: Table, key: [UInt8], value: [UInt8])] = []
+    /// The tables whose rows ``StoreReader/forEachRow(of:_:)`` returns.
+    var tables: [DumpedTable] = []
     package var regionRows: [RegionID: RegionRow] = [:]
 }
 
 extension StoreReader {
-    /// Reads the header and the rows for a dump; the entries are read afterwards, block by block.
+    /// Reads the header and the rows for a dump; the entries and most dead letters are read afterwards.
     ///
     /// `withRows`: Whether to read and verify the rows of the other tables.
     package func dumpHeader(withRows: Bool = true) throws(HoldfastError) -> DumpHeader {
         try withSnapshot { (view) throws(HoldfastError) in
             var header = DumpHeader(store: view.superblock.store, created: view.superblock.created)
-            for table in view.tables where withRows && table.hasRows {
-                try view.readAll(table) { (key, value) throws(FormatError) in
-                    _ = try Row.open(value, key: key, in: table)
-                    header.rows.append((table, key, value.array))
-                }
-            }
+            if withRows { header.tables = try view.dumpedTables() }
             if withRows { try view.verifyHistory() }
             for (region, row) in try view.regionRows() {
                 if withRows { try view.verifyDeadLetters(region, row) }

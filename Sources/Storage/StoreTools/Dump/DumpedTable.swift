@@ -1,0 +1,113 @@
+private import Bytes
+private import RegionFailover
+package import ReplayFormat
+package import ReplayStore
+
+/// The rows of a table that one transaction has read for a dump.
+struct DumpedTable: Sendable {
+    let table: Table
+    var rows: [(key: [UInt8], value: [UInt8])] = []
+    /// The key of the first row that was not read; nil if none is left.
+    var next: [UInt8]?
+}
+
+extension StoreView {
+    /// How many bytes of dead letters are read with a dump's header, so that a concurrent retry cannot affect them.
+    private static let headerLetterBytes = 8 << 20
+
+    /// Reads every table other than the queues, but only the first dead letters.
+    func dumpedTables() throws(HoldfastError) -> [DumpedTable] {
+        let letterTables = Set(try regionRows().map { Table.dead($0.1.number) })
+        var letterBudget = Self.headerLetterBytes
+        var unlimited = Int.max
+        return try tables.filter(\.hasRows).map { (table) throws(HoldfastError) in
+            try letterTables.contains(table) ? dump(table, budget: &letterBudget) : dump(table, budget: &unlimited)
+        }
+    }
+
+    /// Reads and verifies rows from `start` on, until their bytes have used up `budget`.
+    fileprivate func dump(_ table: Table, from start: [UInt8] = [], budget: inout Int) throws(HoldfastError)
+        -> DumpedTable
+    {
+        var part = DumpedTable(table: table)
+        try scan(table, from: start) { (key, value) throws(HoldfastError) in
+            // Verify the first unread row too, because the next scan seeks its key.
+            _ = try format("A row of '\(table.name)'") { () throws(FormatError) in
+                try Row.open(value, key: key, in: table)
+            }
+            guard budget > 0 else {
+                part.next = key
+                return false
+            }
+            part.rows.append((key, value.array))
+            budget -= key.count + value.count
+            return true
+        }
+        return part
+    }
+}
+
+extension StoreReader {
+    /// Calls `body` with every row that the store had when `header` was read, in its stored form.
+    ///
+    /// Most dead letters are read only now, in short transactions. A dead letter never changes, and the header shows
+    /// which ones were parked later, so the result is still that of one commit.
+    ///
+    /// - Throws: `inUse` if dead letters have left the store before they were read, and the errors of `body`.
+    package func forEachRow(
+        of header: DumpHeader,
+        _ body: (_ table: Table, _ key: [UInt8], _ value: [UInt8]) throws -> Void
+    ) throws {
+        for var part in header.tables {
+            let table = part.table
+            for (key, value) in part.rows { try body(table, key, value) }
+            guard part.next != nil, let queue = header.regions.first(where: { table == .dead($0.queue) }),
+                let counters = header.regionRows[queue.region]?.counters
+            else { continue }
+            var count = UInt64(part.rows.count)
+            while let start = part.next, count < counters.dead {
+                part = try withSnapshot { (view) throws(HoldfastError) in
+                    var budget = view.readBytes
+                    return try view.dump(table, from: start, budget: &budget)
+                }
+                for (key, value) in part.rows where queue.hadLeft(key) {
+                    try body(table, key, value)
+                    count += 1
+                }
+            }
+            if count != counters.dead { throw try missingLetters(of: queue, counters, found: count).at(path) }
+        }
+    }
+
+    /// The error for a dump that has not found the dead letters that its header counts.
+    private func missingLetters(of queue: DumpHeader.Region, _ before: RegionRow.Counters, found: UInt64)
+        throws(HoldfastError) -> HoldfastError
+    {
+        let region = queue.region
+        let row = try withSnapshot { (view) throws(HoldfastError) in try view.regionRow(region) }
+        if let row, row.number == queue.queue, row.counters.retried == before.retried,
+            row.counters.dropped == before.dropped
+        {
+            return .damaged(
+                "Region \(region): \(found) dead letters were found, but its row counts \(before.dead). The dump ends "
+                    + "here. Keep a copy of the store, and run 'holdfast check --level deep'."
+            )
+        }
+        return HoldfastError(
+            code: .inUse,
+            message:
+                "Region \(region): dead letters were retried or removed during the dump, before they were read. The "
+                + "dump ends here, because it would lack them. Run it again; or stop the writer and use --consistent; "
+                + "or dump a copy made by 'holdfast backup'.",
+            region: region
+        )
+    }
+}
+
+extension DumpHeader.Region {
+    /// Whether the dead letter with this key had already left the queue when the header was read.
+    fileprivate func hadLeft(_ key: [UInt8]) -> Bool {
+        guard let position = try? Key.number(from: key.span) else { return false }
+        return position < head || gaps?.areNoted(position...position) == true
+    }
+}
