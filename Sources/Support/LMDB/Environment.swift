@@ -18,6 +18,11 @@ private import Synchronization
     /// The size of the memory map in bytes.
     package let mapSizeBytes: Int
     private let reservation: MapReservation
+    /// The bytes that ``noteStreamed(_:at:)`` has counted since it last released the map's pages.
+    private let streamedBytes = Atomic(0)
+    private static let streamedBytesMax = 8 << 20
+    /// An address in the map, whose location LMDB does not reveal; 0 until a scan has supplied one.
+    private let mappedAddress = Atomic<UInt>(0)
 
     var pointer: OpaquePointer {
         guard let pointer = unsafe OpaquePointer(bitPattern: address.load(ordering: .relaxed)) else {
@@ -132,6 +137,7 @@ private import Synchronization
     private func close() {
         unsafe mdb_env_close(OpaquePointer(bitPattern: address.exchange(0, ordering: .relaxed)))
         lockFile.withLock { $0 = nil }
+        mappedAddress.store(0, ordering: .relaxed)
     }
 
     /// Closes a writer's environment and opens it again, after the data file in `directory` has been replaced.
@@ -184,6 +190,18 @@ private import Synchronization
 
     /// Starts a read transaction, which sees the store as of the last commit until it ends.
     package func beginRead() throws(LMDBError) -> Transaction { try Transaction(self, flags: UInt32(MDB_RDONLY)) }
+
+    /// Counts bytes that are accessed only once, and releases the map's resident pages after every few megabytes.
+    ///
+    /// `address`: Where a read transaction has found the bytes. Nothing is released before a caller has given one.
+    func noteStreamed(_ bytes: Int, at address: UInt? = nil) {
+        if let address { mappedAddress.store(address, ordering: .relaxed) }
+        let address = mappedAddress.load(ordering: .relaxed)
+        guard address != 0 else { return }
+        guard streamedBytes.wrappingAdd(bytes, ordering: .relaxed).newValue > Self.streamedBytesMax else { return }
+        streamedBytes.store(0, ordering: .relaxed)
+        VirtualMemory.releaseFileMapping(containing: address)
+    }
 
     /// Whether LMDB refuses all operations, because writing a meta page has failed.
     package var isPanicked: Bool {

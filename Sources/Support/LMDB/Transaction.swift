@@ -246,6 +246,7 @@ package struct Database: Sendable, Hashable {
         var isExact = true
         while found {
             if try cursor.run(pageSize: pageSize) == .short { isExact = false }
+            environment.noteStreamed(cursor.value.count)
             found = try cursor.next()
         }
         return isExact
@@ -287,6 +288,7 @@ package struct Database: Sendable, Hashable {
                 return nil
             }
             try check("mdb_cursor_get", unsafe pair.status)
+            unsafe environment.noteStreamed(pair.value.mv_size)
             return unsafe (cursor, try pair.run(pageSize: try pageSize()) != nil)
         } catch {
             unsafe mdb_cursor_close(cursor)
@@ -301,6 +303,15 @@ package struct Database: Sendable, Hashable {
         return unsafe _overrideLifetime(Cursor(cursor), borrowing: self)
     }
 
+    /// Declares that the cursor's value is read only once, so that a long scan does not make its whole table resident.
+    package func noteStreamed(_ cursor: borrowing Cursor) {
+        let value = unsafe cursor.currentValue
+        unsafe environment.noteStreamed(value.mv_size, at: UInt(bitPattern: value.mv_data))
+    }
+
+    /// Declares the same for a value that ``value(of:in:)`` has returned.
+    package func noteStreamed(_ value: [UInt8]) { environment.noteStreamed(value.count) }
+
     /// Opens a raw LMDB cursor, which the caller must close.
     @inline(__always) private func openCursor(_ database: Database) throws(LMDBError) -> OpaquePointer {
         var cursor: OpaquePointer?
@@ -314,7 +325,7 @@ package struct Database: Sendable, Hashable {
 @safe package struct Cursor: ~Copyable, ~Escapable {
     private let pointer: OpaquePointer
     private var currentKey: MDB_val
-    private var currentValue: MDB_val
+    fileprivate var currentValue: MDB_val
 
     @_lifetime(immortal)
     fileprivate init(_ pointer: OpaquePointer) {

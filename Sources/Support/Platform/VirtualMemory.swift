@@ -1,4 +1,5 @@
-// Unsafe: getrlimit fills a structure through a pointer that is valid for the call.
+// Unsafe: getrlimit fills a structure through a pointer that is valid for the call. madvise gets only the bounds of a
+// read-only file mapping, whose content it cannot change.
 
 private import CPlatform
 private import Glibc
@@ -24,5 +25,22 @@ package enum VirtualMemory {
         let text = (try? File("/proc/self/statm", O_RDONLY).read(atMost: 128)) ?? []
         let pages = Int(String(decoding: text.prefix { $0 != UInt8(ascii: " ") }, as: UTF8.self)) ?? 0
         return pages * System.pageSize
+    }
+
+    /// Removes the pages of the read-only file mapping that contains `address` from the process's resident set.
+    ///
+    /// The pages stay in the page cache, and the next access maps them again. The call has no effect on any other kind
+    /// of memory, whose content the kernel would discard, or if `/proc` is not mounted.
+    package static func releaseFileMapping(containing address: UInt) {
+        let maps = (try? File("/proc/self/maps", O_RDONLY).readAll()) ?? []
+        for line in maps.split(separator: UInt8(ascii: "\n")) {
+            let fields = line.split(separator: UInt8(ascii: " "), maxSplits: 2)
+            guard fields.count == 3, fields[1].elementsEqual("r--s".utf8) else { continue }
+            let bounds = String(decoding: fields[0], as: UTF8.self).split(separator: "-")
+            guard bounds.count == 2, let start = UInt(bounds[0], radix: 16), let end = UInt(bounds[1], radix: 16),
+                start <= address, address < end
+            else { continue }
+            _ = unsafe madvise(UnsafeMutableRawPointer(bitPattern: start), Int(end - start), MADV_DONTNEED)
+        }
     }
 }

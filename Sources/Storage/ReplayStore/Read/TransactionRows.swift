@@ -67,7 +67,9 @@ final class TransactionRows {
     func value(of key: [UInt8], in table: Table) throws(HoldfastError) -> [UInt8]? {
         guard let database = databases[table] else { return nil }
         do throws(LMDBError) {
-            return try lmdb.value(of: key, in: database)
+            let value = try lmdb.value(of: key, in: database)
+            if case .dead = table, let value { lmdb.noteStreamed(value) }
+            return value
         } catch {
             throw HoldfastError(error)
         }
@@ -135,6 +137,7 @@ extension Transaction {
                     }
                     last = key
                 }
+                if case .dead? = table { noteStreamed(cursor) }
                 guard try body(key, cursor.value) else { return }
                 found = try cursor.next()
             }
