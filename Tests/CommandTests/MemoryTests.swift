@@ -86,6 +86,32 @@ import Testing
         #expect(peaks[1] - peaks[0] < 6 << 10, "\(peaks)")
     }
 
+    @Test(
+        "no subcommand holds all dead letters in memory",
+        arguments: Rounds.sample(
+            [
+                "dump STORE", "recover STORE --to NEW", "dlq retry STORE --region eu --all",
+                "dlq drop STORE --region eu --all --yes",
+            ],
+            step: 4
+        )
+    )
+    func allDeadLetters(command: String) async throws {
+        let mebibytes = Rounds.count(64, thorough: 400)
+        let made = try ToolStore()
+        let store = try await open(made.path)
+        for start in 0..<UInt64(mebibytes) {
+            let writes = (1...16).map { write(16 * start + $0, 64 << 10) }
+            _ = try await store.append(writes, to: [region], ifEpoch: nil, at: Timestamp(milliseconds: 0))
+        }
+        await store.close()
+        try #require(try made.run("park", "--region", "eu", "--key", "k", "--yes").status == 0)
+        let paths = ["STORE": made.path, "NEW": made.directory.appending("new")]
+        let arguments = command.split(separator: " ").map { paths[String($0)] ?? String($0) }
+        let baseline = try peakKibibytes(["check", made.path, "--level", "full"])
+        #expect(try peakKibibytes(arguments) - baseline < 56 << 10)
+    }
+
     /// The largest resident size of the tool, which the shell reads from `/proc` until the tool has ended.
     private func peakKibibytes(_ arguments: [String]) throws -> Int {
         let script =

@@ -39,6 +39,8 @@ package struct GuardedRetry: Sendable {
 
     /// The maximum number of dead letters that `partOfKey` lists.
     package static let lettersNamed = 8
+    /// The raw bytes to retry with one command, whose transaction holds several copies of them in memory.
+    private static let batchBytes = 4 << 20
 
     private let region: RegionID
     private let selection: DeadLetterSelection
@@ -60,7 +62,7 @@ package struct GuardedRetry: Sendable {
         try await store.eachDeadLetter(region) { letter in
             if selection.matches(letter.position, letter.write) {
                 letters.append(Group(letter))
-                keys.insert(letter.write.key)
+                if selection != .all { keys.insert(letter.write.key) }
             } else if letter.isParkedByOperator, keys.contains(letter.write.key) {
                 // This later write may have been parked while it was in flight, so it counts as having left.
                 return true
@@ -126,13 +128,17 @@ package struct GuardedRetry: Sendable {
     /// Dead letters of one key that must be retried together, without their values.
     private struct Group {
         let key: [UInt8]
-        private(set) var positions: [UInt64]
+        let first: UInt64
+        /// The other positions; most groups have none, and then need no allocation for them.
+        private var later: [UInt64] = []
         private(set) var bytes: Int
 
-        var first: UInt64 { positions[0] }
+        var positions: [UInt64] { [first] + later }
 
         init(_ letter: DeadLetter) {
-            (key, positions, bytes) = (letter.write.key, [letter.position], letter.write.rawBytes)
+            key = letter.write.key
+            first = letter.position
+            bytes = letter.write.rawBytes
         }
 
         /// One group for each key, because `parkKey` would park a part of a key's letters again.
@@ -140,7 +146,7 @@ package struct GuardedRetry: Sendable {
             var (groups, indexes): ([Self], [[UInt8]: Int]) = ([], [:])
             for letter in letters {
                 if let index = indexes[letter.key] {
-                    groups[index].positions += letter.positions
+                    groups[index].later += letter.positions
                     groups[index].bytes += letter.bytes
                 } else {
                     indexes[letter.key] = groups.count
@@ -159,9 +165,11 @@ package struct GuardedRetry: Sendable {
     {
         var done = 0
         do throws(HoldfastError) {
-            try await groups.forEachFittingPart { (part) async throws(HoldfastError) in
-                try await body(Set(part.flatMap(\.positions)))
-                done += part.count
+            while done < groups.count {
+                try await batch(from: groups[done...]).forEachFittingPart { (part) async throws(HoldfastError) in
+                    try await body(Set(part.flatMap(\.positions)))
+                    done += part.count
+                }
             }
         } catch {
             guard error.code == .full else { throw error }
@@ -175,6 +183,18 @@ package struct GuardedRetry: Sendable {
             try await retry(smaller, body)
             throw error
         }
+    }
+
+    /// The first groups, up to the one that reaches ``batchBytes``.
+    private static func batch(from groups: ArraySlice<Group>) -> [Group] {
+        var batch: [Group] = []
+        var bytes = 0
+        for group in groups {
+            batch.append(group)
+            bytes += group.bytes
+            if bytes >= batchBytes { break }
+        }
+        return batch
     }
 
     /// Warns of the newer writes that could not be checked, because they had `left` the queue or arrived too late.

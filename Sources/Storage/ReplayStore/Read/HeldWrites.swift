@@ -69,9 +69,13 @@ extension StoreReading {
         _ selection: DeadLetterSelection
     ) async throws(HoldfastError) -> OrderFindings {
         var (newer, findings) = (NewerWrites(), OrderFindings())
-        try await eachLetter(of: region, selection) { newer.look(for: $0.key) }
+        // Only a key with several dead letters needs the ages of the earlier ones.
+        var earlierLetters = NewerWrites()
+        try await eachLetter(of: region, selection) { letter in
+            if newer.isLooking(for: letter.key) { earlierLetters.look(for: letter.key) }
+            newer.look(for: letter.key)
+        }
         guard newer.hasKeys else { return findings }
-        var earlierLetters = newer
         try await eachQueued(for: region) { newer.note($0.key, $0.age) }
         let restoredAt = try await read { $0.retainedChanges().lastRestore }
         try await eachLetter(of: region, selection) { letter in

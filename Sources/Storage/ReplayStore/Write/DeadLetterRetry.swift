@@ -9,18 +9,21 @@ struct DeadLetterBatch {
     /// A transaction takes no more dead letters once it has this many raw bytes.
     fileprivate static let bytesMax = 64 << 20
 
-    fileprivate(set) var rows: [(position: UInt64, row: DeadRow)] = []
+    fileprivate(set) var rows: [(position: UInt64, row: DeadRow, rawBytes: Int)] = []
     /// Whether the selection has no dead letters after these.
     fileprivate(set) var isLast = true
 }
 
 extension RowReader where Self: ~Copyable {
     /// The selected dead letters before the position `end`, as many as fit into one transaction.
+    ///
+    /// `keepsValues`: Whether the caller needs the writes' values. If not, they are empty.
     func choose(
         _ selection: DeadLetterSelection,
         below end: UInt64,
         of region: RegionID,
-        queue: UInt32
+        queue: UInt32,
+        keepsValues: Bool = true
     ) throws(HoldfastError) -> DeadLetterBatch {
         var chosen = DeadLetterBatch()
         var bytes = 0
@@ -29,14 +32,16 @@ extension RowReader where Self: ~Copyable {
             (start, last) = (Key.number(positions.min() ?? 0), positions.max() ?? 0)
         }
         try scan(.dead(queue), from: start) { (key, value) throws(HoldfastError) in
-            let (position, row) = try format("A dead letter of region '\(region)'") { () throws(FormatError) in
+            var (position, row) = try format("A dead letter of region '\(region)'") { () throws(FormatError) in
                 try DeadRow.read(key, value, in: .dead(queue))
             }
             guard position < end, position <= last else { return false }
             guard selection.matches(position, row.entry.write) else { return true }
             chosen.isLast = chosen.rows.count < DeadLetterBatch.countMax && bytes < DeadLetterBatch.bytesMax
-            if chosen.isLast { chosen.rows.append((position, row)) }
-            bytes += row.entry.write.rawBytes
+            let rawBytes = row.entry.write.rawBytes
+            if !keepsValues { row.entry.write.value = [] }
+            if chosen.isLast { chosen.rows.append((position, row, rawBytes)) }
+            bytes += rawBytes
             return chosen.isLast
         }
         return chosen
@@ -66,7 +71,7 @@ struct DeadLetterRetry: Sendable {
         positions = chosen.rows.map(\.position)
         isLast = chosen.isLast
         let writes = chosen.rows.map(\.row.entry.write)
-        ownPlaces = chosen.rows.map { position, row in
+        ownPlaces = chosen.rows.map { position, row, _ in
             Provenance(ofNew: row.entry.write, at: position, of: queue, enqueuedAt: row.entry.enqueuedAt)
         }
         let bytes = writes.reduce(0) { $0 + $1.rawBytes }

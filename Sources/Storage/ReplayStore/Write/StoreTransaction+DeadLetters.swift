@@ -114,12 +114,12 @@ extension StoreTransaction {
     ) throws(HoldfastError) -> Processed {
         let queue = try queue(region)
         let table = Table.dead(queue.row.number)
-        let chosen = try choose(selection, below: end, of: region, queue: queue.row.number)
+        let chosen = try choose(selection, below: end, of: region, queue: queue.row.number, keepsValues: false)
         guard !chosen.rows.isEmpty else { return Processed(count: 0, isLast: true) }
         var ranges = LostRanges()
         for letter in chosen.rows {
             try delete(Key.number(letter.position), in: table)
-            ranges.add(letter.position, letter.row.entry.write.rawBytes)
+            ranges.add(letter.position, letter.rawBytes)
         }
         try put(ranges, reason: .discarded, of: queue, now: now)
         releaseRequeues(from: chosen.rows[0].position, of: queue)
