@@ -57,10 +57,9 @@ final class AppendLine: Sendable {
             guard !state.lines.isEmpty else { return (state.arrivals, []) }
             return (state.arrivals, ([nil] + regions).filter { state.lines[$0]?.list.isBlocking == true })
         }
-        var ticket: Ticket
+        let ticket: Ticket
         if let region = blocking.first {
             ticket = join(WaitList.Waiter(number: number, bytes: bytes()), region)
-            if let receipts = try await takeTurn(&ticket, attempt) { return receipts }
         } else {
             do throws(HoldfastError) {
                 return try await attempt(nil)
@@ -72,11 +71,14 @@ final class AppendLine: Sendable {
         return try await retry(ticket, within: milliseconds, attempt)
     }
 
-    private func retry(_ ticket: Ticket, within milliseconds: Int64, _ attempt: @escaping Attempt)
+    /// Leaves the caller's actor, because the whole round would otherwise wait while that actor is busy.
+    @concurrent private func retry(_ ticket: Ticket, within milliseconds: Int64, _ attempt: @escaping Attempt)
         async throws(HoldfastError) -> [AppendReceipt]
     {
+        var ticket = ticket
+        if ticket.waiter.refusal == nil, let receipts = try await takeTurn(&ticket, attempt) { return receipts }
         let result = await withTaskGroup(of: Result<[AppendReceipt], HoldfastError>?.self) { group in
-            group.addTask { await self.retryUntilCancelled(ticket, attempt) }
+            group.addTask { [ticket] in await self.retryUntilCancelled(ticket, attempt) }
             group.addTask {
                 try? await self.time.sleep(milliseconds: milliseconds)
                 return nil

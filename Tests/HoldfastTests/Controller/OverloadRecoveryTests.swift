@@ -1,3 +1,4 @@
+import Dispatch
 import HoldfastTesting
 import Platform
 import TestSupport
@@ -59,6 +60,24 @@ import Testing
         await controller.close()
     }
 
+    @Test("a caller whose actor is busy holds up no other append") func busyActor() async throws {
+        let deployment = try await Deployment(limits: QueueLimits(entriesMax: 3))
+        let controller = deployment.controller
+        try await controller.append(new: puts(3), to: eu)
+        let first = try await lineUp([1], for: [eu], in: deployment)[0]
+        let caller = PausableActor()
+        let second = await caller.startAndPause {
+            try await controller.append(new: puts(1), to: eu, waitMilliseconds: 1000)
+        }
+        do {
+            defer { caller.resume() }
+            try await controller.acknowledge(eu, through: 3)
+            try await until { try await controller.pendingCount(for: eu) == 2 }
+        }
+        #expect(try await [first.value.first, second.value.first] == [4, 5])
+        await controller.close()
+    }
+
     @Test("closing the store ends every wait") func closed() async throws {
         let deployment = try await Deployment(limits: QueueLimits(entriesMax: 1))
         try await deployment.controller.append(new: puts(1), to: eu)
@@ -116,4 +135,30 @@ import Testing
         }
         await controller.close()
     }
+}
+
+/// An actor that can stop running its tasks, like one that is busy with synchronous work.
+private actor PausableActor {
+    private final class Executor: SerialExecutor {
+        let queue = DispatchQueue(label: "PausableActor")
+
+        func enqueue(_ job: UnownedJob) {
+            queue.async { unsafe job.runSynchronously(on: self.asUnownedSerialExecutor()) }
+        }
+    }
+
+    private let executor = Executor()
+
+    nonisolated var unownedExecutor: UnownedSerialExecutor { unsafe executor.asUnownedSerialExecutor() }
+
+    /// Runs `append` on this actor up to its first suspension, and then pauses.
+    func startAndPause(_ append: @escaping @Sendable () async throws -> AppendReceipt) -> Task<AppendReceipt, any Error>
+    {
+        Task.immediate {
+            self.executor.queue.suspend()
+            return try await append()
+        }
+    }
+
+    nonisolated func resume() { executor.queue.resume() }
 }
