@@ -6,13 +6,15 @@ internal import ReplayStore
 ///
 /// There is one ``WaitList`` for each region's queue, and one for the disk. When entries leave a queue, the calls at
 /// the front of its list retry together in an `AppendRound`, so those that fit share one sync. A call that then finds
-/// another region's queue full moves to that region's list.
+/// another region's queue full moves to that region's list, together with the later calls that need that queue too.
 final class AppendLine: Sendable {
     /// Tries the append once; the turn is nil if no earlier call waits.
     typealias Attempt = @Sendable (AppendRound.Turn?) async throws(HoldfastError) -> [AppendReceipt]
 
+    private typealias Waiter = WaitList.Waiter
+
     private struct Line: Sendable {
-        var list = WaitList()
+        var list: WaitList
         /// The versions of this queue and of all queues before the last retry, so that no later change is missed.
         var versions: (queue: UInt64, all: UInt64) = (0, 0)
         /// Waits for a change that may have freed room.
@@ -23,12 +25,9 @@ final class AppendLine: Sendable {
         /// The key nil is the disk's line.
         var lines: [RegionID?: Line] = [:]
         var arrivals: UInt64 = 0
-    }
 
-    /// A waiting call, and the line that it is in.
-    private struct Ticket: Sendable {
-        var waiter: WaitList.Waiter
-        var region: RegionID?
+        /// The key of the line that a waiting call is in.
+        func region(of waiter: Waiter) -> RegionID? { lines.first { $0.value.list[waiter.number] != nil }?.key }
     }
 
     /// How often a full disk is tried again, because nothing signals that another program has freed space.
@@ -52,33 +51,33 @@ final class AppendLine: Sendable {
         within milliseconds: Int64,
         _ attempt: @escaping Attempt
     ) async throws(HoldfastError) -> [AppendReceipt] {
-        let (number, blocking) = state.withLock { state -> (UInt64, [RegionID?]) in
+        let (number, queued) = state.withLock { state -> (UInt64, Waiter?) in
             state.arrivals += 1
-            guard !state.lines.isEmpty else { return (state.arrivals, []) }
-            return (state.arrivals, ([nil] + regions).filter { state.lines[$0]?.list.isBlocking == true })
+            guard !state.lines.isEmpty,
+                let region = ([nil] + regions).first(where: { state.lines[$0]?.list.isBlocking == true })
+            else { return (state.arrivals, nil) }
+            let waiter = Waiter(number: state.arrivals, regions: regions, bytes: bytes())
+            update(region, in: &state) { $0.insert(waiter) }
+            return (waiter.number, waiter)
         }
-        let ticket: Ticket
-        if let region = blocking.first {
-            ticket = join(WaitList.Waiter(number: number, bytes: bytes()), region)
-        } else {
-            do throws(HoldfastError) {
-                return try await attempt(nil)
-            } catch {
-                guard error.isWantOfRoom else { throw error }
-                ticket = join(WaitList.Waiter(number: number, bytes: bytes(), refusal: error), error.region)
-            }
+        if let queued { return try await retry(queued, within: milliseconds, attempt) }
+        do throws(HoldfastError) {
+            return try await attempt(nil)
+        } catch {
+            guard error.isWantOfRoom else { throw error }
+            let waiter = Waiter(number: number, regions: regions, bytes: bytes(), refusal: error)
+            state.withLock { update(error.region, in: &$0) { $0.insert(waiter) } }
+            return try await retry(waiter, within: milliseconds, attempt)
         }
-        return try await retry(ticket, within: milliseconds, attempt)
     }
 
     /// Leaves the caller's actor, because the whole round would otherwise wait while that actor is busy.
-    @concurrent private func retry(_ ticket: Ticket, within milliseconds: Int64, _ attempt: @escaping Attempt)
+    @concurrent private func retry(_ waiter: Waiter, within milliseconds: Int64, _ attempt: @escaping Attempt)
         async throws(HoldfastError) -> [AppendReceipt]
     {
-        var ticket = ticket
-        if ticket.waiter.refusal == nil, let receipts = try await takeTurn(&ticket, attempt) { return receipts }
+        if waiter.refusal == nil, let receipts = try await takeTurn(waiter, attempt) { return receipts }
         let result = await withTaskGroup(of: Result<[AppendReceipt], HoldfastError>?.self) { group in
-            group.addTask { [ticket] in await self.retryUntilCancelled(ticket, attempt) }
+            group.addTask { await self.retryUntilCancelled(waiter, attempt) }
             group.addTask {
                 try? await self.time.sleep(milliseconds: milliseconds)
                 return nil
@@ -97,15 +96,14 @@ final class AppendLine: Sendable {
     }
 
     /// Takes turns until the call has a result; after a cancellation, that is its latest refusal.
-    private func retryUntilCancelled(_ ticket: Ticket, _ attempt: Attempt) async
+    private func retryUntilCancelled(_ waiter: Waiter, _ attempt: Attempt) async
         -> Result<[AppendReceipt], HoldfastError>
     {
-        var ticket = ticket
         while true {
             do throws(HoldfastError) {
-                if let receipts = try await takeTurn(&ticket, attempt) { return .success(receipts) }
+                if let receipts = try await takeTurn(waiter, attempt) { return .success(receipts) }
             } catch {
-                return .failure(error.code == .cancelled ? ticket.waiter.refusal ?? error : error)
+                return .failure(error)
             }
         }
     }
@@ -113,60 +111,61 @@ final class AppendLine: Sendable {
     /// Waits for the call's turn, and tries it once.
     ///
     /// Returns nil if there was no room. With any other outcome, the call has left its line.
-    private func takeTurn(_ ticket: inout Ticket, _ attempt: Attempt) async throws(HoldfastError) -> [AppendReceipt]? {
-        let current = ticket
+    private func takeTurn(_ waiter: Waiter, _ attempt: Attempt) async throws(HoldfastError) -> [AppendReceipt]? {
         do throws(HoldfastError) {
-            let receipts = try await attempt(try await waitForTurn(current))
-            leave(current)
+            let receipts = try await attempt(try await waitForTurn(waiter))
+            leave(waiter)
             return receipts
         } catch {
             guard error.isWantOfRoom else {
-                leave(current)
-                throw error
+                let refusal = leave(waiter)
+                throw error.code == .cancelled ? refusal ?? error : error
             }
-            ticket.waiter.refusal = error
-            if error.region == current.region {
-                update(current.region) { $0.endTurn(of: current.waiter.number, refusal: error) }
-            } else {
-                ticket = join(ticket.waiter, error.region)
-                leave(current)
+            state.withLock { state in
+                let region = state.region(of: waiter)
+                update(region, in: &state) { $0.endTurn(of: waiter.number, refusal: error) }
             }
             return nil
         }
     }
 
-    private func waitForTurn(_ ticket: Ticket) async throws(HoldfastError) -> AppendRound.Turn {
+    private func waitForTurn(_ waiter: Waiter) async throws(HoldfastError) -> AppendRound.Turn {
         while !Task.isCancelled {
-            let version = ticket.waiter.wakeUps.version(of: nil)
-            if let turn = state.withLock({ $0.lines[ticket.region]?.list.turns[ticket.waiter.number] }) { return turn }
-            await ticket.waiter.wakeUps.wait(for: nil, after: version)
+            let version = waiter.wakeUps.version(of: nil)
+            let turn = state.withLock { $0.lines[$0.region(of: waiter)]?.list.turns[waiter.number] }
+            if let turn { return turn }
+            await waiter.wakeUps.wait(for: nil, after: version)
         }
         throw Self.cancelled
     }
 
-    private func join(_ waiter: WaitList.Waiter, _ region: RegionID?) -> Ticket {
-        update(region) { $0.insert(waiter) }
-        return Ticket(waiter: waiter, region: region)
+    /// Removes a call from its line, and returns its latest refusal.
+    @discardableResult private func leave(_ waiter: Waiter) -> HoldfastError? {
+        let (refusal, turn) = state.withLock { state in
+            update(state.region(of: waiter), in: &state) { ($0[waiter.number]?.refusal, $0.remove(waiter.number)) }
+        }
+        turn?.release()
+        return refusal
     }
 
-    private func leave(_ ticket: Ticket) { update(ticket.region) { $0.remove(ticket.waiter.number) }?.release() }
-
     /// Changes a wait list, and then starts its next round if one is due.
-    private func update<Value: Sendable>(_ region: RegionID?, _ change: (inout WaitList) -> Value) -> Value {
-        let (value, selected) = state.withLock { state in
-            // Take the line out of the dictionary, so that changing it does not copy its list.
-            var line = state.lines.removeValue(forKey: region) ?? Line()
-            let value = change(&line.list)
-            let selected = advance(&line, of: region)
-            if line.list.first != nil { state.lines[region] = line }
-            return (value, selected)
+    private func update<Value>(_ region: RegionID?, in state: inout State, _ change: (inout WaitList) -> Value) -> Value
+    {
+        // Take the line out of the dictionary, so that changing it does not copy its list.
+        var line = state.lines.removeValue(forKey: region) ?? Line(list: WaitList(region: region))
+        let value = change(&line.list)
+        let transfers = line.list.takeTransfers()
+        // Waking under the lock cannot deadlock, because no cancellation handler takes it.
+        for waiter in advance(&line, of: region) { waiter.wakeUps.wakeAll() }
+        if line.list.first != nil { state.lines[region] = line }
+        for (target, waiters) in transfers {
+            update(target, in: &state) { list in for waiter in waiters { list.insert(waiter) } }
         }
-        for waiter in selected { waiter.wakeUps.wakeAll() }
         return value
     }
 
     /// Starts a round unless one is running, and returns the calls that are in it.
-    private func advance(_ line: inout Line, of region: RegionID?) -> [WaitList.Waiter] {
+    private func advance(_ line: inout Line, of region: RegionID?) -> [Waiter] {
         guard line.list.turns.isEmpty else { return [] }
         if line.list.isRetryDue {
             line.watcher.take()?.cancel()
@@ -186,7 +185,7 @@ final class AppendLine: Sendable {
         } else {
             await store.signal.wait(for: queue, after: version)
         }
-        if !Task.isCancelled { update(region) { $0.isRetryDue = true } }
+        if !Task.isCancelled { state.withLock { update(region, in: &$0) { $0.isRetryDue = true } } }
     }
 
     private static let cancelled = HoldfastError(

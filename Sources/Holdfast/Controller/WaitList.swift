@@ -11,11 +11,12 @@ struct WaitList: Sendable {
     struct Waiter: Sendable {
         /// The serial number of its arrival.
         let number: UInt64
+        let regions: [RegionID]
         /// The uncompressed size of its writes.
         let bytes: Int
         /// Signalled when it gets a turn.
         let wakeUps = QueueSignal()
-        /// The `full` error of its latest attempt; nil before the first one.
+        /// The `full` error that it waits on; nil before its first attempt.
         var refusal: HoldfastError?
     }
 
@@ -24,6 +25,8 @@ struct WaitList: Sendable {
     private static let appendBytesMin = 2 << 10
     private static let windowGrowth = 4
 
+    /// The region whose queue the appends wait for; nil for the disk.
+    private let region: RegionID?
     private var waiters: [UInt64: Waiter] = [:]
     /// The numbers of the waiters, in ascending order.
     private var order: [UInt64] = []
@@ -35,6 +38,12 @@ struct WaitList: Sendable {
     private var windowBytes = 0
     /// Whether the first waiter may fit, because it is new in that place or room may have been freed.
     var isRetryDue = false
+    /// Whether a waiter of the current round has found no room somewhere else.
+    private var hasTransfers = false
+
+    init(region: RegionID?) { self.region = region }
+
+    subscript(number: UInt64) -> Waiter? { waiters[number] }
 
     var first: Waiter? { order.first.flatMap { waiters[$0] } }
 
@@ -60,12 +69,35 @@ struct WaitList: Sendable {
         return turns.removeValue(forKey: number)
     }
 
-    /// Ends the turn of a waiter that has found no room, and stays in the list.
+    /// Ends the turn of a waiter that has found no room.
     mutating func endTurn(of number: UInt64, refusal: HoldfastError) {
         waiters[number]?.refusal = refusal
         turns[number] = nil
+        if refusal.region != region { hasTransfers = true }
         // An untried waiter may have been outside the window, so its refusal says nothing about the window's size.
         if untried.remove(number) == nil { windowBytes = 0 }
+    }
+
+    /// After a round, removes the waiters that need room somewhere else, and returns them by their new list's region.
+    ///
+    /// Each takes along the later waiters that need room there too. Spread over two lists, they would retry
+    /// independently, and overtake each other.
+    mutating func takeTransfers() -> [RegionID?: [Waiter]] {
+        guard hasTransfers, turns.isEmpty else { return [:] }
+        hasTransfers = false
+        var transfers: [RegionID?: [Waiter]] = [:]
+        var causes: [HoldfastError] = []
+        for var waiter in order.compactMap({ waiters[$0] }) {
+            let earlier = causes.first { $0.region.map(waiter.regions.contains) ?? true }
+            guard let cause = earlier ?? waiter.refusal, cause.region != region else { continue }
+            if earlier == nil { causes.append(cause) }
+            if untried.remove(waiter.number) == nil { waiter.refusal = cause }
+            waiters[waiter.number] = nil
+            transfers[cause.region, default: []].append(waiter)
+        }
+        if first == nil { isRetryDue = true }
+        order = order.filter { waiters[$0] != nil }
+        return transfers
     }
 
     /// Gives turns to the waiters that try next, and returns them; call it only while no turns are left.

@@ -45,6 +45,20 @@ import Testing
         await controller.close()
     }
 
+    @Test("appends to two regions keep their order while the queues get room in turn") func alternating() async throws {
+        let deployment = try await Deployment(limits: QueueLimits(entriesMax: 100, sharePercent: 0))
+        let controller = deployment.controller
+        try await controller.append(new: puts(100), to: [eu, ap])
+        let tasks = try await lineUp(Array(repeating: 1, count: 100), for: [eu, ap], in: deployment)
+        for position in stride(from: 5, through: 100 as UInt64, by: 5) {
+            for region in [eu, ap] { try await controller.acknowledge(region, through: position) }
+        }
+        var positions: [UInt64] = []
+        for task in tasks { positions.append(try await task.value.first) }
+        #expect(positions == Array(101...200))
+        await controller.close()
+    }
+
     @Test("a commit admits nothing behind an append that does not fit, until that one gives up")
     func partial() async throws {
         let deployment = try await Deployment(limits: QueueLimits(entriesMax: 10))
