@@ -32,8 +32,9 @@ import Testing
         try await until { deployment.time.sleepers == 1 }
         async let single = controller.append([write(3)], to: eu, waitMilliseconds: 60_000)
         try await until { deployment.time.sleepers == 2 }
-        try await controller.acknowledge(eu, through: 1)
-        #expect(try await single.accepted == 1)
+        // Leave room to spare, because the error could name either region if both were full again.
+        try await controller.setLimits(QueueLimits(entriesMax: 3), for: eu)
+        #expect(try await single.positions == 2..<3)
         // The error of the last refusal is thrown.
         deployment.time.advance(milliseconds: 60_000)
         let error = await both.value
