@@ -49,4 +49,9 @@ import Testing
         // Sizes are numbers of bytes, so that a spreadsheet can add them up.
         if subcommand != "doctor" { #expect(!lines.joined().contains(/[0-9] KiB,/), "\(lines)") }
     }
+
+    @Test("info keeps the positions of its released columns") func infoColumns() throws {
+        let header = try #require(try ToolStore().run("info", "--format", "csv").lines.first)
+        #expect(header.hasSuffix(",last shutdown"), "\(header)")
+    }
 }

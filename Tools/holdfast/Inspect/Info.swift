@@ -49,7 +49,9 @@ struct Info: ParsableCommand {
         let mode = superblock.mode == .local ? "local" : "replicated"
         let primary = machine.actingPrimary
         let format = format.flatMap { Format(rawValue: $0.rawValue) } ?? (Output.isTerminal ? .table : .json)
-        let more = (snapshot?.fields ?? []) + Self.fields(superblock.unqueued) + machine.configuration.fields
+        var more = (snapshot?.fields ?? []) + Self.fields(superblock.unqueued) + machine.configuration.fields
+        // New fields go last, because scripts may select the columns of CSV by number.
+        more.append(Field("closedCleanly", shutdown?.isClean, as: "last shutdown", shutdown?.text))
         try format.print(
             [
                 Field("store", argument.store), Field("uuid", superblock.store.description),
@@ -64,7 +66,6 @@ struct Info: ParsableCommand {
                 Field("lmdb", LMDB.Environment.version), Field("zstd", FrameCodec.version),
                 Field(json: "open", user != nil),
                 Field("openedBy", user, as: "opened by", user.map(Advice.owner) ?? "no process"),
-                Field("closedCleanly", shutdown?.isClean, as: "last shutdown", shutdown?.text),
             ] + more
         )
     }
