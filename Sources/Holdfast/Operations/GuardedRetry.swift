@@ -79,9 +79,9 @@ package struct GuardedRetry: Sendable {
         }
         let (replaced, undecided) = (Set(findings.replaced), Set(findings.undecided))
         // Under `parkKey`, a dead letter that stays would make the retried ones of its key dead letters again.
-        let heldKeys = Set(letters.filter { parksKeys && undecided.contains($0.first) }.map(\.key))
+        let heldKeys = Set(letters.filter { parksKeys && undecided.contains($0.first) }.map(\.keyHash))
         letters.removeAll { replaced.contains($0.first) }
-        func stays(_ letter: Group) -> Bool { undecided.contains(letter.first) || heldKeys.contains(letter.key) }
+        func stays(_ letter: Group) -> Bool { undecided.contains(letter.first) || heldKeys.contains(letter.keyHash) }
         var result = Result(dropped: policy == .dropReplaced ? 0 : nil, undecided: letters.filter(stays).map(\.first))
         letters.removeAll(where: stays)
         let checked = try await store.statistics(of: region)
@@ -125,9 +125,10 @@ package struct GuardedRetry: Sendable {
         }
     }
 
-    /// Dead letters of one key that must be retried together, without their values.
+    /// Dead letters of one key that must be retried together, without their keys and values.
     private struct Group {
-        let key: [UInt8]
+        /// Stands for the key, to save memory; keys that collide are merely retried or held back together.
+        let keyHash: Int
         let first: UInt64
         /// The other positions; most groups have none, and then need no allocation for them.
         private var later: [UInt64] = []
@@ -136,20 +137,20 @@ package struct GuardedRetry: Sendable {
         var positions: [UInt64] { [first] + later }
 
         init(_ letter: DeadLetter) {
-            key = letter.write.key
+            keyHash = letter.write.key.hashValue
             first = letter.position
             bytes = letter.write.rawBytes
         }
 
         /// One group for each key, because `parkKey` would park a part of a key's letters again.
         static func merged(_ letters: [Self]) -> [Self] {
-            var (groups, indexes): ([Self], [[UInt8]: Int]) = ([], [:])
+            var (groups, indexes): ([Self], [Int: Int]) = ([], [:])
             for letter in letters {
-                if let index = indexes[letter.key] {
+                if let index = indexes[letter.keyHash] {
                     groups[index].later += letter.positions
                     groups[index].bytes += letter.bytes
                 } else {
-                    indexes[letter.key] = groups.count
+                    indexes[letter.keyHash] = groups.count
                     groups.append(letter)
                 }
             }
@@ -174,11 +175,11 @@ package struct GuardedRetry: Sendable {
         } catch {
             guard error.code == .full else { throw error }
             let refused = groups[done]
-            var heldKeys: Set = [refused.key]
+            var heldKeys: Set = [refused.keyHash]
             let smaller = groups[done...].filter { group in
                 let isSmaller = group.positions.count < refused.positions.count || 2 * group.bytes < refused.bytes
-                if !isSmaller { heldKeys.insert(group.key) }
-                return !heldKeys.contains(group.key)
+                if !isSmaller { heldKeys.insert(group.keyHash) }
+                return !heldKeys.contains(group.keyHash)
             }
             try await retry(smaller, body)
             throw error

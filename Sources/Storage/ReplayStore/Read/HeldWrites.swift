@@ -69,14 +69,18 @@ extension StoreReading {
         _ selection: DeadLetterSelection
     ) async throws(HoldfastError) -> OrderFindings {
         var (newer, findings) = (NewerWrites(), OrderFindings())
-        // Only a key with several dead letters needs the ages of the earlier ones.
         var earlierLetters = NewerWrites()
+        // To save memory, only keys with several writes are tracked. A collision merely tracks another key.
+        var keyHashes: Set<Int> = []
         try await eachLetter(of: region, selection) { letter in
-            if newer.isLooking(for: letter.key) { earlierLetters.look(for: letter.key) }
-            newer.look(for: letter.key)
+            if !keyHashes.insert(letter.key.hashValue).inserted { earlierLetters.look(for: letter.key) }
         }
-        guard newer.hasKeys else { return findings }
-        try await eachQueued(for: region) { newer.note($0.key, $0.age) }
+        guard !keyHashes.isEmpty else { return findings }
+        try await eachQueued(for: region) { write in
+            guard keyHashes.contains(write.key.hashValue) else { return }
+            newer.look(for: write.key)
+            newer.note(write.key, write.age)
+        }
         let restoredAt = try await read { $0.retainedChanges().lastRestore }
         try await eachLetter(of: region, selection) { letter in
             let queued = newer.order(letter.key, to: letter.age)
