@@ -14,11 +14,12 @@ private struct StandingDump {
     private let errorOutput: String
     private let begun: Data
 
-    init(_ store: ToolStore) throws {
+    init(_ store: ToolStore, temporaryDirectory: String? = nil) throws {
         self.store = store
         errorOutput = store.directory.appending("dump-talk")
         try Data().write(to: URL(fileURLWithPath: errorOutput))
-        process = Tool.process(["dump", store.path])
+        let environment = ["TMPDIR": temporaryDirectory ?? store.directory.path]
+        process = Tool.process(["dump", store.path], environment: environment)
         process.standardOutput = pipe
         process.standardError = try FileHandle(forUpdating: URL(fileURLWithPath: errorOutput))
         try process.run()
@@ -113,7 +114,7 @@ private struct StandingDump {
         #expect(loaded["ap"]?["entries"] == 40 && loaded["ap"]?["drained"] == 0 && loaded["us"]?["accepted"] == 0)
     }
 
-    @Test("a dump omits dead letters that were parked after its start, and fails if unread ones were retried")
+    @Test("a dump has the dead letters of its start, and a retry stops it only if it has no temporary directory")
     func manyDeadLetters() async throws {
         let store = try ToolStore()
         let controller = try await RegionFailoverController.open(at: store.path, options: .testing())
@@ -122,7 +123,8 @@ private struct StandingDump {
         await controller.close()
         try store.run("park", "--region", "eu", "--to", "10", "--yes")
         try store.run("park", "--region", "eu", "--position", "12", "--yes")
-        let first = try StandingDump(store)
+        let missing = store.directory.appending("missing")
+        let first = try StandingDump(store, temporaryDirectory: missing)
         #expect(try store.run("park", "--region", "eu", "--position", "11", "--yes").status == 0)
         let (status, output, errorOutput) = try first.end()
         try #require(status == 0, "\(errorOutput)")
@@ -130,9 +132,13 @@ private struct StandingDump {
         #expect(row["entries"] == 1 && row["dead"] == 11)
 
         try FileManager.default.removeItem(atPath: store.directory.appending("loaded"))
-        let second = try StandingDump(store)
+        let second = try StandingDump(store, temporaryDirectory: missing)
+        let spooled = try StandingDump(store)
         #expect(try Tool.run(["dlq", "retry", store.path, "--region", "eu", "--position", "12"]).status == 0)
         #expect(try isRefused(second, "retried"))
+        let finished = try spooled.end()
+        try #require(finished.status == 0, "\(finished.errorOutput)")
+        #expect(try loaded(store, finished.output)["eu"]?["dead"] == 12)
     }
 
     private func loaded(_ store: ToolStore, _ dump: String) throws -> [String: [String: Int]] {

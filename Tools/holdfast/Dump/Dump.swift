@@ -14,10 +14,13 @@ struct Dump: ParsableCommand, Interruptible {
             to the store: the header records the last position to dump for each region, and the trailer lists the \
             entries that were acknowledged during the dump.
 
-            If entries are drained, parked or dropped before they can be read, or dead letters are retried or dropped, \
-            the dump stops with exit code 75. Run it again, use --consistent, or dump a copy made by 'holdfast \
-            backup'. If a block is damaged or missing, or a region's metadata row is older than its queue, the dump \
-            stops at that point with exit code 65.
+            If entries are drained, parked or dropped before they can be read, the dump stops with exit code 75. Run \
+            it again, use --consistent, or dump a copy made by 'holdfast backup'. If a block is damaged or missing, or \
+            a region's metadata row is older than its queue, the dump stops at that point with exit code 65.
+
+            Without --consistent, dead letters of more than 8 MiB are first copied to a temporary file in TMPDIR \
+            (default: /var/tmp), if it has room for twice the data file. Otherwise, retrying or dropping them during \
+            the dump can also stop it with exit code 75.
 
             The store can also be a snapshot file of a RaftPlug. If its trailer, size or checksum is wrong, the \
             command prints what it can read, and exits with code 65.
@@ -59,13 +62,16 @@ struct Dump: ParsableCommand, Interruptible {
         defer { withExtendedLifetime(closed) {} }
         let staleness = consistent ? nil : argument.path.waitForReplica(milliseconds: 30_000)
         let reader = try snapshot?.openReader() ?? closed?.reader ?? StoreLocation(argument.path.given).openReader()
-        let header = try reader.dumpHeader(withRows: !entriesOnly)
+        let canRowsChange = !entriesOnly && !consistent && snapshot == nil
+        let (header, spool) =
+            try canRowsChange ? RowSpool.capture(reader) : (reader.dumpHeader(withRows: !entriesOnly), nil)
         var printer = DumpPrinter(entriesOnly: entriesOnly)
         do {
             for line in header.lines { try printer.structure(line) }
             var left: [JSON] = []
             for region in header.regions { left += try dump(region, of: header, reader, &printer) }
-            try reader.forEachRow(of: header) { try printer.structure(Self.json((table: $0, key: $1, value: $2))) }
+            let printRow = { try printer.structure(Self.json((table: $0, key: $1, value: $2))) }
+            if let spool { try spool.forEachRow(printRow) } else { try reader.forEachRow(of: header, printRow) }
             try printer.end(left)
         } catch {
             // Print all valid lines before the error is reported.

@@ -45,6 +45,9 @@ package struct DumpHeader: Sendable {
     /// The tables whose rows ``StoreReader/forEachRow(of:_:)`` returns.
     var tables: [DumpedTable] = []
     package var regionRows: [RegionID: RegionRow] = [:]
+
+    /// Whether ``StoreReader/forEachRow(of:_:)`` still has to read dead letters from the store.
+    package var hasUnreadRows: Bool { tables.contains { $0.next != nil } }
 }
 
 extension StoreReader {

@@ -86,9 +86,7 @@ struct PlugSnapshot: Sendable {
     private func copyData() throws(HoldfastError) -> File {
         let directory = System.temporaryDirectory
         do throws(SystemError) {
-            let copy = try File("\(directory)/holdfast-\(UInt64.random(in: 0...(.max)))", O_RDWR | O_CREAT | O_EXCL)
-            // Without a name, the copy disappears with the process, however that ends.
-            try FileSystem.remove(copy.path)
+            let copy = try File.temporary(in: directory)
             for offset in stride(from: range.lowerBound, to: range.upperBound, by: 1 << 20) {
                 try copy.write(try data.read(atMost: Int(min(range.upperBound - offset, 1 << 20)), at: offset))
             }
