@@ -143,7 +143,7 @@ private import Synchronization
     /// Closes a writer's environment and opens it again, after the data file in `directory` has been replaced.
     ///
     /// No transaction may be open, and no other thread may use the environment during the call. All database handles
-    /// become invalid. If this throws, the environment must not be used any more.
+    /// become invalid. If this throws, the environment must not be used until another call has succeeded.
     package func reopen(in directory: String) throws(LMDBError) {
         precondition(openTransactions == 0, "an environment is reopened with \(openTransactions) open transactions")
         close()

@@ -1,4 +1,5 @@
 internal import Dispatch
+private import Glibc
 private import LMDB
 private import Logging
 internal import Platform
@@ -74,6 +75,8 @@ struct DataFileSwap {
         }
         FaultPoint.reach(.swapAllocate)
         try CompactCopy.write(core.environment, from: core.space.file, to: copy)
+        // It is opened now, because a lack of descriptors after the rename would poison the store.
+        let parent = try system { () throws(SystemError) in try File(store.files.directory, O_RDONLY | O_DIRECTORY) }
         let isReplaced = try store.opened.withLock { (opened) throws(HoldfastError) in
             guard let directory = opened?.directory, waitForReads(), try !isReadElsewhere() else { return false }
             if let gone = store.files.gone { throw gone }
@@ -89,7 +92,7 @@ struct DataFileSwap {
         }
         guard isReplaced else { return false }
         do throws(SystemError) {
-            try FileSystem.syncDirectory(store.files.directory)
+            try parent.sync()
         } catch {
             // A power cut could bring the old file back, so no later write would be durable.
             throw store.groupCommit.poison(HoldfastError(error), store.options.logger)

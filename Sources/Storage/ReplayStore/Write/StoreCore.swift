@@ -1,3 +1,4 @@
+private import Dispatch
 internal import LMDB
 internal import Platform
 internal import RegionFailover
@@ -292,7 +293,16 @@ package final class StoreCore {
     func reopenDataFile() throws(HoldfastError) {
         let directory = space.place.directory
         stored.end()
-        try engine { () throws(LMDBError) in try environment.reopen(in: directory) }
+        // Another thread can briefly take the descriptors that LMDB has just closed, so retry for a quarter second.
+        for attemptsLeft in (0...25).reversed() {
+            do throws(LMDBError) {
+                try environment.reopen(in: directory)
+                break
+            } catch {
+                guard attemptsLeft > 0 else { throw HoldfastError(error) }
+                _ = DispatchSemaphore(value: 0).wait(timeout: .now() + .milliseconds(10))
+            }
+        }
         let databases = try openDatabases().databases
         stored.restart(with: try ReplayStore.beginRead(environment), databases: databases)
         publish()
