@@ -16,7 +16,8 @@ extension Diagnostics {
             holder == nil && !isRemote
             ? "To return them to the file system, run: \(command)"
             : "An open store compacts itself once its data takes less than a quarter of the file, and less than "
-                + "\(bytesText(CompactionTrigger.liveBytesMax)). Otherwise, stop its process and run: \(command)"
+                + "\(bytesText(CompactionTrigger.liveBytesMax)), if the disk has room for a copy of that data. "
+                + "With more data, stop its process and run: \(command)"
         // Free pages do no harm while the disk has plenty of space.
         note(
             diskFreeBytes < space.freeBytes ? .warn : .ok,

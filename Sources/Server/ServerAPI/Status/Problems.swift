@@ -349,8 +349,8 @@ extension ClusterStatus.Disk {
             text: "The disk of \(node) has \(size(freeBytes)) of \(size(totalBytes)) free. \(effect)",
             advice: """
                 free up space on that disk, or enlarge it. The store compacts itself once its queues and dead letters \
-                take less than \(size(CompactionTrigger.liveBytesMax)); with more, stop the node and run \
-                'holdfast compact' on its directory
+                take less than \(size(CompactionTrigger.liveBytesMax)), if the disk has room for a copy of them. \
+                With more data, stop the node and run 'holdfast compact' on its directory
                 """
         )
     }

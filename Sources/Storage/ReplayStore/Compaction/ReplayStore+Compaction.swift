@@ -45,7 +45,9 @@ extension ReplayStore {
             if !error.isDiskFull { compactor.trigger.backOff() }
             guard compactor.failures.admit() != nil else { return }
             options.logger.warning(
-                "The store cannot compact itself. If this persists, stop the process and run 'holdfast compact'",
+                error.isDiskFull
+                    ? "The store has no room to compact itself"
+                    : "The store cannot compact itself. If this persists, stop the process and run 'holdfast compact'",
                 metadata: ["holdfast.error": "\(error)"]
             )
         }
