@@ -113,6 +113,8 @@ class OutageTest(ProgramTest):
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
             self.assertEqual(holder.stdout and holder.stdout.readline(), b"mounted\n")
             root = pathlib.Path(f"/proc/{holder.pid}/root{point}")
+            # A full XFS cannot create a file.
+            (root / "log").touch()
             space = os.statvfs(root)
             if (excess := space.f_bavail * space.f_frsize - (32 if file_system == "tmpfs" else 96) * MEBIBYTE) > 0:
                 subprocess.run(["fallocate", "--length", str(excess), root / "ballast"], check=True)
@@ -147,6 +149,10 @@ class OutageTest(ProgramTest):
                 return service.data_bytes < 5 * MEBIBYTE
 
             until(is_compact)
+            if is_replica:
+                # It accepts appends only while an eighth of the disk is free, which can be more than it has returned.
+                writer.close()
+                os.truncate(log, 0)
             until(lambda: not is_replica or not service.append(2000))
             for _ in range(20):
                 service.pass_write()
