@@ -31,7 +31,8 @@ struct DataFileSwap {
         core.journal.makeWay()
         defer { core.journal.resume() }
         try transactor.forceCheckpoint()
-        precondition(!core.isAhead && core.running == nil, "the data file is incomplete after its last checkpoint")
+        // Retiring the journal takes two commits, and a full disk can leave the second one pending.
+        guard !core.isAhead else { return false }
         let pages = try core.stored.pageBytes()
         let isReplaced = Result { () throws(HoldfastError) in try replace(liveBytes: Int64(pages.live)) }
         if case .failure(let error) = isReplaced, error.code == .poisoned { throw error }
@@ -92,7 +93,13 @@ struct DataFileSwap {
         }
         guard isReplaced else { return false }
         do throws(SystemError) {
-            try parent.sync()
+            do throws(SystemError) {
+                try parent.sync()
+            } catch {
+                // Unlike an I/O error, a lack of space does not discard the rename, so a second sync is conclusive.
+                guard HoldfastError(error).isDiskFull else { throw error }
+                try parent.sync()
+            }
         } catch {
             // A power cut could bring the old file back, so no later write would be durable.
             throw store.groupCommit.poison(HoldfastError(error), store.options.logger)
