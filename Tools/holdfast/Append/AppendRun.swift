@@ -198,7 +198,8 @@ final class AppendRun {
 
     /// Explains how to resume `--as-new`, and returns whether the rest of the input may skip the check of the order.
     ///
-    /// A second run cannot tell this run's writes from newer ones, so this run checks the rest for it.
+    /// The resumed command would take the writes that this one has queued for newer values of their keys. This command
+    /// therefore checks the order of the remaining input in advance.
     ///
     /// `saved`: The file with the rest of a pipe.
     private func adviseOnOrder(saved: String?, in failure: inout Failure) -> Bool {

@@ -53,7 +53,7 @@ extension ReplayStore {
         }
     }
 
-    /// Checks in three steps of growing cost, so that an ordinary store is not even read.
+    /// Checks the file's size, then the queues' sizes, and then the free list, so that a small store is not read.
     private func isCompactionDue(_ trigger: inout CompactionTrigger) async throws(HoldfastError) -> Bool {
         let (fileBytes, diskFreeBytes) = await measureDisk()
         guard trigger.isSparse(liveBytes: 0, freeBytes: fileBytes, diskFreeBytes: diskFreeBytes) else {
