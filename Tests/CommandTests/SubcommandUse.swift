@@ -27,13 +27,14 @@ struct SubcommandUse: Sendable {
     /// The subcommand must change nothing, and end with this exit code.
     struct Refusal: Error { let status: Int32 }
 
-    /// The output without members that depend on the time, on the path, on the process that has the store open, or on
-    /// whether it has merged small blocks yet.
+    /// The output without members that depend on the time, on the path, on the process that has or had the store open,
+    /// or on whether it has merged small blocks yet.
     static func lasting(_ output: String) -> String {
         let names =
             /uuid|oldestMs|fileBytes|openedBy|message|action|next|store|storedBytes|compressionRatio|blocks|warning/
         // Each restore has its own source and time.
         let output = output.replacing(/"event":"restored"[^}]*/, with: #""event":"restored""#)
+            .replacing(/"closedCleanly":[a-z]+|\{"check":"lock","verdict":"(ok|warn)".*/, with: "")
         return output.replacing(/"([A-Za-z]+)":("[^"]*"|[^,}]*)/) { member in
             member.output.1.wholeMatch(of: names) == nil ? member.output.0 : ""
         }
