@@ -9,6 +9,10 @@ struct FileOwner {
     private let group: UInt32
     /// The permission bits; nil for the defaults of a new file.
     private let mode: UInt32?
+    /// The POSIX access ACL in the kernel's encoding, if there is one. The group bits of `mode` are then its mask.
+    private let acl: [UInt8]?
+
+    private static let aclAttribute = "system.posix_acl_access"
 
     /// Reads the owner of the file `data`, or of its directory if the file does not exist.
     ///
@@ -18,6 +22,14 @@ struct FileOwner {
         let file = try? FileSystem.status(of: data)
         let status = if let file { file } else { try FileSystem.status(of: FileSystem.parent(of: data)) }
         (user, group, mode) = (status.st_uid, status.st_gid, file.map { $0.st_mode & 0o777 })
+        acl = (mode ?? 0) & 0o070 == 0 ? nil : Self.readACL(of: data)
+    }
+
+    private static func readACL(of path: String) -> [UInt8]? {
+        // Linux limits an attribute to 64 KiB.
+        var bytes = [UInt8](repeating: 0, count: 64 << 10)
+        let count = unsafe getxattr(path, aclAttribute, &bytes, bytes.count)
+        return count > 0 ? Array(bytes[..<count]) : nil
     }
 
     /// Whether a file that this process creates gets this owner and these permissions anyway, without `fchown`.
@@ -28,9 +40,12 @@ struct FileOwner {
         // An ordinary user cannot give a file to another user, but can choose one of the user's own groups.
         if fchown(file.descriptor, user, group) != 0 { _ = fchown(file.descriptor, uid_t.max, group) }
         guard let mode else { return }
-        // If the new file could not be given the data file's group, grant its group no permissions.
-        let isGroup = try file.group() == group
-        _ = fchmod(file.descriptor, isGroup ? mode : mode & ~0o070)
+        // Without the data file's group and ACL, the group bits would grant access to the wrong users.
+        var keepsGroupBits = try file.group() == group
+        if keepsGroupBits, let acl {
+            keepsGroupBits = unsafe fsetxattr(file.descriptor, Self.aclAttribute, acl, acl.count, 0) == 0
+        }
+        _ = fchmod(file.descriptor, keepsGroupBits ? mode : mode & ~0o070)
     }
 
     /// Gives the socket file at `path` this owner and these permissions; a socket cannot be opened as a file.

@@ -58,6 +58,17 @@ import Testing
         #expect(try StoreCheck.run(deployment.path, level: .deep).findings.isEmpty)
     }
 
+    @Test("a user whom an ACL lets read the data file can read the new one", .integration(needs: "setfacl"))
+    func accessControlList() async throws {
+        let deployment = try await drained()
+        let data = deployment.path + "/data.mdb"
+        let entry = "user:\(geteuid()):r--"
+        try #require(try Tool.run(["--modify", entry, data], program: "/usr/bin/setfacl").status == 0)
+        try await compact(deployment)
+        let list = try Tool.run(["--numeric", data], program: "/usr/bin/getfacl").output
+        #expect(list.contains(entry) && list.contains("group::---"))
+    }
+
     @Test("concurrent appends and deliveries neither fail nor lose a write") func traffic() async throws {
         let deployment = try await Deployment()
         let (controller, isDone) = (deployment.controller, Lock(false))
