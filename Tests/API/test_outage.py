@@ -17,6 +17,8 @@ from collections.abc import Iterator
 from harness import PROGRAMS, SEED, ProgramTest, ask_socket, fill_disk, free_port, tool, until
 
 MEBIBYTE = 1 << 20
+# An interval between the checks for a compaction, in milliseconds, that no test reaches.
+NEVER = 3_600_000
 MOUNT_TMPFS = 'mount -t tmpfs -o size=32m none "$0"'
 MOUNT_IMAGE = 'truncate -s 320M "$0.image" && "mkfs.$1" -q "$0.image" >/dev/null && mount -o loop "$0.image" "$0"'
 
@@ -27,6 +29,7 @@ class Service:
     def __init__(self, setup: str, directory: pathlib.Path) -> None:
         self.directory = directory
         self.undelivered: list[str] = []
+        self._setup = setup
         self._dice = random.Random(SEED)
         self._command = {
             "library": [f"{PROGRAMS}/TestWorker", "serve", str(directory), "open"],
@@ -43,6 +46,9 @@ class Service:
             try:
                 until(self._is_listening)
                 yield
+                if self._setup == "plug":
+                    # Its engine keeps no log from which it could repeat the last entries after a kill.
+                    process.communicate()
             finally:
                 process.kill()
 
@@ -71,9 +77,17 @@ class Service:
             del self.undelivered[: len(entries)]
         assert not self.undelivered, f"{len(self.undelivered)} acknowledged writes are missing."
 
-    def pass_write(self) -> None:
-        assert not (refusal := self.append(2000)), refusal
-        self.deliver()
+    def pass_writes(self, count: int) -> None:
+        for _ in range(count):
+            assert not (refusal := self.append(2000)), refusal
+            self.deliver()
+
+    def fill_disk(self) -> str:
+        """Appends until the disk is full, and returns the message of the refusal."""
+        for size in 500_000, 30_000:
+            while not (refusal := self.append(size)):
+                pass
+        return refusal
 
     @property
     def data_bytes(self) -> int:
@@ -124,39 +138,44 @@ class OutageTest(ProgramTest):
         for file_system in os.environ.get("HOLDFAST_FILE_SYSTEMS", "tmpfs").split(","):
             for setup in "library", "node", "plug":
                 with self.subTest(file_system=file_system, setup=setup), self.disk(file_system, setup) as disk:
-                    self.outage(Service(setup, disk / "s"), disk / "log", is_replica=setup == "plug")
+                    self.outage(Service(setup, disk / "s"), disk / "log", setup, file_system)
 
-    def outage(self, service: Service, log: pathlib.Path, is_replica: bool) -> None:
-        with contextlib.ExitStack() as writer, contextlib.ExitStack() as process:
-            # A local store must also work while no compaction comes. A replica needs free space for its snapshots.
-            process.enter_context(service.running(check_milliseconds=50 if is_replica else 3_600_000))
-            for size in 500_000, 30_000:
-                while not (refusal := service.append(size)):
-                    pass
-            self.assertIn(f"'{service.directory}' on the machine {socket.gethostname()}", refusal)
-            self.assertGreater(service.data_bytes, 10 * MEBIBYTE)
-            writer.enter_context(other_writer(log))
-            service.deliver()
-            if not is_replica:
-                for _ in range(20):
-                    service.pass_write()
-                process.close()
-                process.enter_context(service.running(check_milliseconds=50))
+    def test_the_advice_of_doctor_compacts_a_stopped_store_on_a_full_disk(self) -> None:
+        with self.disk("tmpfs", "stopped") as disk:
+            service = Service("library", disk / "s")
+            with service.running(check_milliseconds=NEVER):
+                service.fill_disk()
+                service.deliver()
+            fill_disk(disk / "log")
+            self.assertIn(f"holdfast compact {service.directory} --in-place", tool("doctor", service.directory).stdout)
+            tool("compact", service.directory, "--in-place", "--yes").check_returncode()
+            self.assertLess(service.data_bytes, MEBIBYTE)
+
+    def outage(self, service: Service, log: pathlib.Path, setup: str, file_system: str) -> None:
+        # A copy-on-write file system needs free space even to reuse the pages of the data file.
+        overwrites = file_system != "btrfs"
+        with contextlib.ExitStack() as writer:
+            with service.running(check_milliseconds=NEVER):
+                self.assertIn(f"'{service.directory}' on the machine {socket.gethostname()}", service.fill_disk())
+                self.assertGreater(service.data_bytes, 10 * MEBIBYTE)
+                writer.enter_context(other_writer(log))
+                service.deliver()
+                if overwrites:
+                    service.pass_writes(20)
 
             def is_compact() -> bool:
-                if not is_replica:
-                    service.pass_write()
+                service.pass_writes(int(overwrites))
                 return service.data_bytes < 5 * MEBIBYTE
 
-            until(is_compact)
-            if is_replica:
-                # It accepts appends only while an eighth of the disk is free, which can be more than it has returned.
-                writer.close()
-                os.truncate(log, 0)
-            until(lambda: not is_replica or not service.append(2000))
-            for _ in range(20):
-                service.pass_write()
-            self.assertTrue(is_replica or (service.directory / "journal.0").exists())
-            self.assertEqual(next(service.directory.rglob("reserve")).stat().st_size, MEBIBYTE)
+            with service.running(check_milliseconds=50):
+                until(is_compact)
+                # A plug notices the free space with its next report.
+                until(lambda: overwrites or not service.append(2000))
+                service.pass_writes(20)
+                self.assertEqual((service.directory / "journal.0").exists(), overwrites and setup != "plug")
+                self.assertEqual(next(service.directory.rglob("reserve")).stat().st_size, MEBIBYTE)
+                if overwrites:
+                    fill_disk(log.with_name("second log"))
+                    service.pass_writes(20)
         check = tool("check", service.directory, "--level", "deep")
         self.assertEqual(check.returncode, 0, check.stdout + check.stderr)

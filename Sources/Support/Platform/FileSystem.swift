@@ -145,6 +145,12 @@ package enum FileSystem {
     /// The size of a file in bytes, without opening it.
     package static func size(of path: String) throws(SystemError) -> Int64 { Int64(try status(of: path).st_size) }
 
+    /// The part of a file's size that has disk space, in bytes, without opening the file.
+    package static func allocatedSize(of path: String) throws(SystemError) -> Int64 {
+        let status = try status(of: path)
+        return min(Int64(status.st_size), Int64(status.st_blocks) * 512)
+    }
+
     /// The user ID of a file's owner.
     package static func owner(of path: String) throws(SystemError) -> UInt32 { try status(of: path).st_uid }
 

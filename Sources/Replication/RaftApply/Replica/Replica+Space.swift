@@ -16,6 +16,11 @@ extension Replica {
             liveBytes: liveBytes,
             queueBytes: stateMachine.queueBytes
         )
+        // A replica that manages its log must keep room for a snapshot, or it could not trim, and would fill the log.
+        if case .callbacks = source, !FileSystem.copiesOnWrite(at: stateMachine.directory.path) {
+            let fileBytes = UInt64((try? FileSystem.allocatedSize(of: stateMachine.store.files.path)) ?? 0)
+            space.allowShortQueues(inUnusedBytes: fileBytes - min(fileBytes, liveBytes))
+        }
         space.isWaiting = isWaitingForSpace
         space.location = stateMachine.directory.location
         return space

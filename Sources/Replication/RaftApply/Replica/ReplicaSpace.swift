@@ -31,6 +31,8 @@ public struct ReplicaSpace: Sendable, Hashable, Codable {
 
     /// The worst-case space amplification of a queued byte: two bytes in half-full pages, and one in a snapshot.
     fileprivate static let amplification: UInt64 = 3
+    /// The unused space of the data file that is left for the pages that commits copy and cannot reuse yet.
+    private static let commitBytes: UInt64 = 2 << 20
 
     /// Computes the reserve and the queue limit from the free and total bytes of the disk.
     ///
@@ -39,6 +41,12 @@ public struct ReplicaSpace: Sendable, Hashable, Codable {
         (freeBytes, totalBytes) = (free, total)
         reserveBytes = liveBytes + Self.margin(total)
         queueBytesMax = free > reserveBytes ? queueBytes + (free - reserveBytes) / Self.amplification : 0
+    }
+
+    /// Lets short queues use the `unusedBytes` that the data file already has, even if the disk has no free space.
+    mutating func allowShortQueues(inUnusedBytes unusedBytes: UInt64) {
+        let usable = unusedBytes - min(unusedBytes, Self.commitBytes)
+        queueBytesMax = max(queueBytesMax, min(usable / Self.amplification, Self.margin(totalBytes) / 4))
     }
 
     /// The part of the reserve that is not for a snapshot, on a disk of `total` bytes.
@@ -119,8 +127,8 @@ struct SpaceAdmission: Sendable {
         return .full(
             nil,
             limit: .disk,
-            "The disk of replica '\(member)' is too full for this append: \(state). \(ErrorText.nothingQueued). Deliver "
-                + "the queued writes, or free space on that disk. Appends then work again without a restart."
+            "The disk of replica '\(member)' is too full for this append: \(state). \(ErrorText.nothingQueued). Free "
+                + "space on that disk, or deliver any queued writes. Appends then work again without a restart."
         )
     }
 }
