@@ -5,10 +5,12 @@ HOLDFAST_FILE_SYSTEMS names other file systems than tmpfs, separated by commas. 
 
 import base64
 import contextlib
+import itertools
 import json
 import os
 import pathlib
 import random
+import shutil
 import socket
 import subprocess
 import threading
@@ -19,7 +21,7 @@ from harness import PROGRAMS, SEED, ProgramTest, ask_socket, fill_disk, free_por
 MEBIBYTE = 1 << 20
 # An interval between the checks for a compaction, in milliseconds, that no test reaches.
 NEVER = 3_600_000
-MOUNT_TMPFS = 'mount -t tmpfs -o size=32m none "$0"'
+MOUNT_TMPFS = 'mount -t tmpfs -o size=32m,nr_inodes=100 none "$0"'
 MOUNT_IMAGE = 'truncate -s 320M "$0.image" && "mkfs.$1" -q "$0.image" >/dev/null && mount -o loop "$0.image" "$0"'
 
 
@@ -31,7 +33,7 @@ class Service:
         self.undelivered: list[str] = []
         self._setup = setup
         self._dice = random.Random(SEED)
-        self._command = {
+        self.command = {
             "library": [f"{PROGRAMS}/TestWorker", "serve", str(directory), "open"],
             "node": [f"{PROGRAMS}/holdfast-node", str(directory), "--listen", f"127.0.0.1:{free_port()}"],
             "plug": [f"{PROGRAMS}/TestWorker", "plug", str(directory)],
@@ -42,9 +44,9 @@ class Service:
     @contextlib.contextmanager
     def running(self, check_milliseconds: int) -> Iterator[None]:
         variables = os.environ | {"HOLDFAST_COMPACTION": str(check_milliseconds)}
-        with subprocess.Popen(self._command, stdin=subprocess.PIPE, env=variables) as process:
+        with subprocess.Popen(self.command, stdin=subprocess.PIPE, env=variables) as process:
             try:
-                until(self._is_listening)
+                until(self.is_listening)
                 yield
                 if self._setup == "plug":
                     # Its engine keeps no log from which it could repeat the last entries after a kill.
@@ -52,7 +54,7 @@ class Service:
             finally:
                 process.kill()
 
-    def _is_listening(self) -> bool:
+    def is_listening(self) -> bool:
         with contextlib.suppress(OSError):
             return ask_socket(self.directory).startswith("ok")
         return False
@@ -150,6 +152,19 @@ class OutageTest(ProgramTest):
             self.assertIn(f"holdfast compact {service.directory} --in-place", tool("doctor", service.directory).stdout)
             tool("compact", service.directory, "--in-place", "--yes").check_returncode()
             self.assertLess(service.data_bytes, MEBIBYTE)
+
+    def test_the_control_socket_appears_once_the_disk_has_room_for_another_file(self) -> None:
+        with self.disk("tmpfs", "socket") as disk:
+            service = Service("library", disk / "s")
+            (disk / "files").mkdir()
+            with contextlib.suppress(OSError):
+                for number in itertools.count():
+                    (disk / "files" / str(number)).touch()
+            with subprocess.Popen(service.command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+                self.assertEqual(process.stdout and process.stdout.readline(), b"ready\n")
+                self.assertFalse(service.is_listening())
+                shutil.rmtree(disk / "files")
+                until(service.is_listening)
 
     def outage(self, service: Service, log: pathlib.Path, setup: str, file_system: str) -> None:
         # A copy-on-write file system needs free space even to reuse the pages of the data file.

@@ -107,9 +107,10 @@ package final class ControlServer: Sendable {
 
     /// Removes the socket and begins to close the connections, without waiting for them.
     func stop() {
-        guard let socket = listener.remove() else { return }
+        guard process == System.processID else { return }
+        let socket = listener.remove()
         clients.end()
-        socket.endInput()
+        socket?.endInput()
         task.cancel()
     }
 
@@ -120,8 +121,11 @@ package final class ControlServer: Sendable {
         _ target: @escaping @Sendable () -> (any ControlTarget)?
     ) async {
         await withDiscardingTaskGroup { group in
-            while !clients.isEnding, let listening = listener.socket {
-                guard await loop.wait(for: listening, until: .readable, milliseconds: 1000) else {
+            while !clients.isEnding {
+                if listener.socket == nil { try? await Task.sleep(for: .seconds(1)) }
+                guard let listening = listener.socket,
+                    await loop.wait(for: listening, until: .readable, milliseconds: 1000)
+                else {
                     if listener.isMissing, let store = target()?.store { listener.restore(for: store) }
                     continue
                 }
