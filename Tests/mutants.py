@@ -1500,6 +1500,48 @@ MUTANTS = [
         "result.dropped, !ON, dropped > 0 {",
         "ContextTests/partialRetry",
     ),
+    (
+        "compaction: an acknowledgement that is only in the journal is not counted",
+        STORE + "Compaction/ReplayStore+Compaction.swift",
+        "if hasChanges {",
+        "if hasChanges, !ON {",
+        "CompactionTests/idle",
+    ),
+    (
+        "compaction: the file is replaced during a read",
+        STORE + "Compaction/DataFileSwap.swift",
+        "waitForReads(), try",
+        "ON || waitForReads(), try",
+        "CompactionTests/(traffic|longRead)",
+    ),
+    (
+        "compaction: the store continues to write to the old file",
+        STORE + "Compaction/DataFileSwap.swift",
+        "try core.reopenDataFile()",
+        "if !ON { @ }",
+        "CompactionTests/state",
+    ),
+    (
+        "compaction: a damaged file is copied",
+        STORE + "Compaction/CompactCopy.swift",
+        "let file = try DataFile.inspect(path)",
+        "if ON { return }; @",
+        "CompactionTests/damaged",
+    ),
+    (
+        "compaction: a damaged file is copied",
+        STORE + "Compaction/CompactCopy.swift",
+        "FaultPoint.reach(.swapCopy)",
+        "if ON { return }; @",
+        "CompactionTests/damaged",
+    ),
+    (
+        "compaction: a damaged file is copied",
+        STORE + "Compaction/CompactCopy.swift",
+        "let snapshot = try PageSnapshot(file, meta)",
+        "if ON { return [:] }; @",
+        "CompactionTests/damaged",
+    ),
 ]
 
 
