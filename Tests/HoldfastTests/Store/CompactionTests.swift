@@ -143,8 +143,9 @@ import Testing
         let leaf = try #require(
             try PageWalk(file, file.newestMeta(), .trees).leaves.first { $0.table.hasPrefix("queue") }
         )
-        let zeros = [UInt8](repeating: 0, count: file.pageSize)
-        try file.file.write(zeros.span, at: Int64(leaf.page) * Int64(file.pageSize))
+        // This value of `mp_lower` hides the leaf's rows, and LMDB would copy the page without an error.
+        let lower: [UInt8] = [16, 0]
+        try file.file.write(lower.span, at: Int64(leaf.page) * Int64(file.pageSize) + 12)
         #expect(await code { try await deployment.controller.store.compact() } == .damaged)
         #expect(try FileSystem.identity(of: data) == file.file.identity())
     }
