@@ -4,9 +4,10 @@
     Tests/mutants.py [--only PATTERN] [--keep DIRECTORY] [--etcd]
 
 Clones the committed state of the repository, gives each fault below a switch, and builds the clone once. It then runs
-the suites that should find a fault, with one switch set at a time. The script needs the programs that Tools/test
-installs; --etcd adds the faults that only etcd or PostgreSQL shows, and needs those of 'Tools/test --integration'. Exit
-status: 0 if every mutant is caught, 1 if one survives, 2 if the list does not fit the source or a suite fails anyway.
+the suites that should find a fault: first without it, to time them, and then with its switch set. The script needs the
+programs that Tools/test installs; --etcd adds the faults that only etcd or PostgreSQL shows, and needs those of
+'Tools/test --integration'. Exit status: 0 if every mutant is caught, 1 if one survives, 2 if the list does not fit the
+source or a suite fails anyway.
 """
 
 import argparse
@@ -18,7 +19,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from typing import NoReturn
+from typing import NamedTuple, NoReturn
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 STORE = "Sources/Storage/ReplayStore/"
@@ -28,8 +29,11 @@ REPLICA = "Sources/Replication/RaftApply/"
 ETCD = "Sources/Replication/EtcdLog/"
 WAL = "Sources/Holdfast/WriteAhead/"
 OUTBOX = "Sources/Holdfast/RegionService/"
-# The longest time for the suites of one mutant; many tests wait for a condition that a mutant never lets come true.
-MUTANT_SECONDS = 120
+# Many tests wait for a condition that a mutant never lets come true, so a timeout counts as a failure. To tell that
+# from a slow suite, the timeout is a multiple of the time that the same suites take without a mutant.
+TIMEOUT_FACTOR = 3
+TIMEOUT_SECONDS_MIN = 120
+BASELINE_SECONDS_MAX = 900
 # Faults that show only in some schedules, so that their suites need more rounds than 'swift test' gives them.
 LONG_RUNS = {
     "a checkpoint beside transactions frees the records after it": {"HOLDFAST_POWER_IMAGES": "600"},
@@ -1545,6 +1549,13 @@ MUTANTS = [
 ]
 
 
+class Selection(NamedTuple):
+    """The suites that should catch a mutant, and the environment variables that make them run longer."""
+
+    suites: str
+    variables: tuple[tuple[str, str], ...]
+
+
 def fail(message: str) -> NoReturn:
     print(message, file=sys.stderr)
     sys.exit(2)
@@ -1595,13 +1606,12 @@ def build(clone: pathlib.Path, etcd: bool) -> pathlib.Path:
     return pathlib.Path(built.stdout.strip())
 
 
-def first_failure(program: pathlib.Path, name: str | None, suites: str, etcd: bool) -> str | None:
-    """Runs suites with one mutant, or with none, until a test fails; returns None if all of them pass."""
-    number, seconds = (number_of(name), MUTANT_SECONDS) if name else (0, 900)
+def first_failure(program: pathlib.Path, selection: Selection, number: int, seconds: float, etcd: bool) -> str | None:
+    """Runs suites with the mutant `number`, or with none for 0, until a test fails; returns None if all tests pass."""
     environment = dict(os.environ, HOLDFAST_MUTANT=str(number), HOLDFAST_INTEGRATION=str(int(etcd)))
     # A mutant must fail the cases that CI runs.
     environment["CI"] = "true"
-    environment |= LONG_RUNS.get(name or "", {})
+    environment.update(selection.variables)
     environment.setdefault("HOLDFAST_PYTHON", str(ROOT / ".build/python/bin/python3") if etcd else sys.executable)
     command = [
         sys.executable,
@@ -1612,7 +1622,7 @@ def first_failure(program: pathlib.Path, name: str | None, suites: str, etcd: bo
         "--testing-library",
         "swift-testing",
         "--filter",
-        rf"\.({suites})",
+        rf"\.({selection.suites})",
     ]
     with subprocess.Popen(
         command,
@@ -1631,9 +1641,17 @@ def first_failure(program: pathlib.Path, name: str | None, suites: str, etcd: bo
     return f"the tests hung or died with status {process.returncode}" if process.returncode else None
 
 
+def measure_timeout(program: pathlib.Path, selection: Selection, etcd: bool) -> float:
+    """Checks that the suites pass without a mutant, and returns the seconds after which they count as hung."""
+    began = time.monotonic()
+    if failure := first_failure(program, selection, number=0, seconds=BASELINE_SECONDS_MAX, etcd=etcd):
+        fail(f"The tests '{selection.suites}' fail without any mutant: {failure}")
+    return max(TIMEOUT_SECONDS_MIN, TIMEOUT_FACTOR * (time.monotonic() - began))
+
+
 def run(clone: pathlib.Path, only: str, etcd: bool) -> int:
     chosen = {
-        name: suites
+        name: Selection(suites, tuple(LONG_RUNS.get(name, {}).items()))
         for name, file, _, _, suites in MUTANTS
         if re.search(only, f"{name}\n{file}") and (etcd or not needs_servers(file, suites))
     }
@@ -1641,12 +1659,13 @@ def run(clone: pathlib.Path, only: str, etcd: bool) -> int:
         fail(f"No mutant's name or file matches '{only}'. Those that need a server run only with --etcd.")
     mutate(clone)
     program = build(clone, etcd)
-    if failure := first_failure(program, None, "|".join(chosen.values()), etcd):
-        fail(f"The tests fail without any mutant: {failure}")
+    timeouts: dict[Selection, float] = {}
     survivors = set()
-    for name, suites in chosen.items():
+    for name, selection in chosen.items():
+        if selection not in timeouts:
+            timeouts[selection] = measure_timeout(program, selection, etcd)
         began = time.monotonic()
-        failure = first_failure(program, name, suites, etcd)
+        failure = first_failure(program, selection, number=number_of(name), seconds=timeouts[selection], etcd=etcd)
         print(f"{'caught' if failure else 'SURVIVED':8} {time.monotonic() - began:5.0f} s  {name}", flush=True)
         if failure:
             print(f"{'':18}{failure}", flush=True)
