@@ -9,8 +9,9 @@ import Testing
 
     @Test("every relative link leads to a file and a heading that exist") func targets() throws {
         let examples = try FileManager.default.contentsOfDirectory(atPath: Tool.source("Examples").path)
+            .filter { $0 != "README.md" }
         var count = 0
-        for folder in [".", "Documentation", "Benchmarks"] + examples.map({ "Examples/\($0)" }) {
+        for folder in [".", "Documentation", "Benchmarks", "Examples", "Tools"] + examples.map({ "Examples/\($0)" }) {
             for name in try Self.pages(in: folder) {
                 for link in try MarkdownPage(Tool.source("\(folder)/\(name)")).links {
                     count += 1
