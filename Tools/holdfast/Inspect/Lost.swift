@@ -65,7 +65,7 @@ struct Lost: ParsableCommand {
 
     /// The message for an empty list, which warns if a region needs a resync although no loss is recorded.
     ///
-    /// That happens in a restored store, which has no record of the writes that were accepted after its backup.
+    /// That happens after a move, and in a restored store.
     ///
     /// `explained`: The regions with unqueued writes, which are a known cause of their marks.
     private func emptyText(_ reader: StoreReader, explained: [RegionID]) -> String {
@@ -75,8 +75,9 @@ struct Lost: ParsableCommand {
         }.map { "'\($0.0)'" }
         guard !marked.isEmpty else { return explained.isEmpty ? "Nothing was lost." : "No queued entry was lost." }
         return """
-            No lost entries are recorded, but a resync is needed for \(marked.joined(separator: ", ")). If this store \
-            was restored, the writes that were accepted after its backup are missing, and cannot be listed.
+            No lost entries are recorded, but a resync is needed for \(marked.joined(separator: ", ")). Two kinds of \
+            missing writes have no record here: those that were moved to another queue and, in a restored store, \
+            those that were accepted after its backup.
             """
     }
 
