@@ -2,8 +2,8 @@ public import ReplayStore
 
 /// A state machine that applies the entries of a log, and keeps its state on disk.
 ///
-/// ``FailoverStateMachine`` implements this protocol. `StateMachineConformance` in `HoldfastTesting` tests any
-/// implementation, using a command generator that you supply.
+/// It states the contract of ``FailoverStateMachine``, the only implementation that a replica or a plug accepts.
+/// `StateMachineConformance` in `HoldfastTesting` tests this contract, using a command generator that you supply.
 ///
 /// Calls to ``apply(_:)`` are serial, and indices increase. The applied index is stored in the same transaction as the
 /// effects, and entries at or below ``applied`` are skipped, so replaying the log is idempotent. Applying must be
