@@ -3,6 +3,7 @@ import Holdfast
 import HoldfastTesting
 import LMDB
 import ReplayFormat
+import StoreTools
 import TestSupport
 import Testing
 
@@ -114,7 +115,7 @@ private struct StandingDump {
         #expect(loaded["ap"]?["entries"] == 40 && loaded["ap"]?["drained"] == 0 && loaded["us"]?["accepted"] == 0)
     }
 
-    @Test("a dump has the dead letters of its start, and a retry stops it only if it has no temporary directory")
+    @Test("a dump has the dead letters of its start, with or without a temporary directory")
     func manyDeadLetters() async throws {
         let store = try ToolStore()
         let controller = try await RegionFailoverController.open(at: store.path, options: .testing())
@@ -123,22 +124,24 @@ private struct StandingDump {
         await controller.close()
         try store.run("park", "--region", "eu", "--to", "10", "--yes")
         try store.run("park", "--region", "eu", "--position", "12", "--yes")
-        let missing = store.directory.appending("missing")
-        let first = try StandingDump(store, temporaryDirectory: missing)
+        let reader = try StoreReader.open(store.path)
+        let header = try reader.dumpHeader()
         #expect(try store.run("park", "--region", "eu", "--position", "11", "--yes").status == 0)
-        let (status, output, errorOutput) = try first.end()
-        try #require(status == 0, "\(errorOutput)")
-        let row = try #require(try loaded(store, output)["eu"])
-        #expect(row["entries"] == 1 && row["dead"] == 11)
+        var letters = 0
+        try reader.forEachRow(of: header) { table, _, _ in if case .dead = table { letters += 1 } }
+        #expect(letters == 11)
 
-        try FileManager.default.removeItem(atPath: store.directory.appending("loaded"))
-        let second = try StandingDump(store, temporaryDirectory: missing)
-        let spooled = try StandingDump(store)
+        let missing = store.directory.appending("missing")
+        let dumps = [try StandingDump(store, temporaryDirectory: missing), try StandingDump(store)]
         #expect(try Tool.run(["dlq", "retry", store.path, "--region", "eu", "--position", "12"]).status == 0)
-        #expect(try isRefused(second, "retried"))
-        let finished = try spooled.end()
-        try #require(finished.status == 0, "\(finished.errorOutput)")
-        #expect(try loaded(store, finished.output)["eu"]?["dead"] == 12)
+        let error = #expect(throws: HoldfastError.self) { try reader.forEachRow(of: header) { _, _, _ in } }
+        #expect(error?.code == .inUse)
+        for dump in dumps {
+            let finished = try dump.end()
+            try #require(finished.status == 0, "\(finished.errorOutput)")
+            #expect(try loaded(store, finished.output)["eu"]?["dead"] == 12)
+            try FileManager.default.removeItem(atPath: store.directory.appending("loaded"))
+        }
     }
 
     private func loaded(_ store: ToolStore, _ dump: String) throws -> [String: [String: Int]] {

@@ -19,8 +19,8 @@ struct Dump: ParsableCommand, Interruptible {
             a region's metadata row is older than its queue, the dump stops at that point with exit code 65.
 
             Without --consistent, dead letters of more than 8 MiB are first copied to a temporary file in TMPDIR \
-            (default: /var/tmp), if it has room for twice the data file. Otherwise, retrying or dropping them during \
-            the dump can also stop it with exit code 75.
+            (default: /var/tmp). They are held in memory instead if that file cannot be written, if it would take more \
+            than half of the free space, or if retries or drops keep interrupting the copy.
 
             The store can also be a snapshot file of a RaftPlug. If its trailer, size or checksum is wrong, the \
             command prints what it can read, and exits with code 65.

@@ -8,40 +8,45 @@ import StoreTools
 /// The rows are printed last, at the pace of the dump's consumer. By then, dead letters may have left the store.
 struct RowSpool {
     private static let chunkBytes = 1 << 20
-    /// How long a copy is attempted again while dead letters are leaving the store.
-    private static let retryMilliseconds: Int64 = 10_000
+    /// How often a copy is attempted while dead letters are leaving the store.
+    private static let attemptsMax = 3
 
     private let file: File
     /// The parts of the file, each with rows of one table, whose keys and values are preceded by their lengths.
     private var chunks: [(table: Table, bytes: Int)] = []
 
-    /// Reads a dump's header and copies its rows, unless the header holds them all, or the copy cannot be written.
+    /// Reads a dump's header and copies its rows, unless the header holds them all.
+    ///
+    /// If no copy can be made, the header gets all rows, because a dump that needs much memory is better than none.
     static func capture(_ reader: StoreReader) throws -> (header: DumpHeader, spool: RowSpool?) {
         // Unlike /tmp, this default is rarely in memory.
         let directory = System.variable("TMPDIR").flatMap { $0.isEmpty ? nil : $0 } ?? "/var/tmp"
-        let deadline = System.elapsedMilliseconds + retryMilliseconds
-        while true {
+        for _ in 0..<attemptsMax {
             let header = try reader.dumpHeader()
-            // The store may be on the same disk, so leave space for its writer.
-            guard header.hasUnreadRows, let free = try? FileSystem.freeBytes(at: directory),
-                try reader.fileSize() < free / 2
-            else { return (header, nil) }
+            guard header.hasUnreadRows else { return (header, nil) }
             do {
                 return (header, try RowSpool(header, from: reader, in: directory))
             } catch let error as HoldfastError where error.code == .inUse {
-                guard System.elapsedMilliseconds < deadline else { throw error }
-            } catch {
-                // The dump reads the rows from the store instead, and reports any damage when it gets there.
+                continue
+            } catch let error as HoldfastError where error.code == .damaged {
+                // The dump reads the rows from the store instead, and reports the damage when it gets there.
                 return (header, nil)
+            } catch {
+                break
             }
         }
+        return (try reader.dumpHeader(letterBytesMax: .max), nil)
     }
 
     private init(_ header: DumpHeader, from reader: StoreReader, in directory: String) throws {
         file = try File.temporary(in: directory)
+        // The store may be on the same disk, so leave space for its writer.
+        var room = try FileSystem.freeBytes(at: directory) / 2
         var chunk: [UInt8] = []
         try reader.forEachRow(of: header) { table, key, value in
             if table != chunks.last?.table || chunk.count >= Self.chunkBytes {
+                room -= min(room, UInt64(chunk.count))
+                guard room > 0 else { throw HoldfastError(code: .full, message: "'\(directory)' is nearly full.") }
                 try file.write(chunk)
                 chunk.removeAll(keepingCapacity: true)
                 chunks.append((table, bytes: 0))

@@ -12,13 +12,10 @@ struct DumpedTable: Sendable {
 }
 
 extension StoreView {
-    /// How many bytes of dead letters are read with a dump's header, so that a concurrent retry cannot affect them.
-    private static let headerLetterBytes = 8 << 20
-
-    /// Reads every table other than the queues, but only the first dead letters.
-    func dumpedTables() throws(HoldfastError) -> [DumpedTable] {
+    /// Reads every table other than the queues, but only about `letterBytesMax` of the dead letters.
+    func dumpedTables(letterBytesMax: Int) throws(HoldfastError) -> [DumpedTable] {
         let letterTables = Set(try regionRows().map { Table.dead($0.1.number) })
-        var letterBudget = Self.headerLetterBytes
+        var letterBudget = letterBytesMax
         var unlimited = Int.max
         return try tables.filter(\.hasRows).map { (table) throws(HoldfastError) in
             try letterTables.contains(table) ? dump(table, budget: &letterBudget) : dump(table, budget: &unlimited)

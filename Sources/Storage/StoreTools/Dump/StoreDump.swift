@@ -54,10 +54,11 @@ extension StoreReader {
     /// Reads the header and the rows for a dump; the entries and most dead letters are read afterwards.
     ///
     /// `withRows`: Whether to read and verify the rows of the other tables.
-    package func dumpHeader(withRows: Bool = true) throws(HoldfastError) -> DumpHeader {
+    /// `letterBytesMax`: How many bytes of dead letters to read at once, so that a concurrent retry cannot affect them.
+    package func dumpHeader(withRows: Bool = true, letterBytesMax: Int = 8 << 20) throws(HoldfastError) -> DumpHeader {
         try withSnapshot { (view) throws(HoldfastError) in
             var header = DumpHeader(store: view.superblock.store, created: view.superblock.created)
-            if withRows { header.tables = try view.dumpedTables() }
+            if withRows { header.tables = try view.dumpedTables(letterBytesMax: letterBytesMax) }
             if withRows { try view.verifyHistory() }
             for (region, row) in try view.regionRows() {
                 if withRows { try view.verifyDeadLetters(region, row) }
