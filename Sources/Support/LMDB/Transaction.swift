@@ -309,8 +309,8 @@ package struct Database: Sendable, Hashable {
         unsafe environment.noteStreamed(value.mv_size, at: UInt(bitPattern: value.mv_data))
     }
 
-    /// Declares the same for a value that ``value(of:in:)`` has returned.
-    package func noteStreamed(_ value: [UInt8]) { environment.noteStreamed(value.count) }
+    /// Declares the same for bytes that were read or written in another way.
+    package func noteStreamed(bytes: Int) { environment.noteStreamed(bytes) }
 
     /// Opens a raw LMDB cursor, which the caller must close.
     @inline(__always) private func openCursor(_ database: Database) throws(LMDBError) -> OpaquePointer {

@@ -118,6 +118,7 @@ extension StoreReading {
             try view.forEachBlock(of: row.number, from: first) { (block) throws(HoldfastError) in
                 guard step.bytes < view.readBytes else { return step.stop(at: try block.position()) }
                 step.bytes += Int(block.storedBytes)
+                view.noteStreamed(block)
                 for entry in (try? block.verified().entries(codec)) ?? [] where entry.position >= head {
                     step.add(entry)
                 }

@@ -345,4 +345,11 @@ package struct StoreView: RowReader, ~Copyable {
         space.lastTransaction = max(lastTransaction, space.lastTransaction)
         return space
     }
+
+    /// Declares that a block is read only once, so that a scan of a whole queue does not make the file resident.
+    func noteStreamed(_ block: borrowing StoredBlock) {
+        guard case .transaction(let rows) = source.stored else { return }
+        // The kernel also maps the neighbours of each page, so small blocks cost far more than their size.
+        rows.noteStreamed(bytes: max(Int(block.storedBytes), 4 << 10))
+    }
 }

@@ -68,7 +68,7 @@ final class TransactionRows {
         guard let database = databases[table] else { return nil }
         do throws(LMDBError) {
             let value = try lmdb.value(of: key, in: database)
-            if case .dead = table, let value { lmdb.noteStreamed(value) }
+            if case .dead = table, let value { lmdb.noteStreamed(bytes: value.count) }
             return value
         } catch {
             throw HoldfastError(error)
@@ -89,6 +89,8 @@ final class TransactionRows {
         guard let database = databases[table] else { return [] }
         return try lmdb.neighbours(of: key, in: database)
     }
+
+    func noteStreamed(bytes: Int) { lmdb.noteStreamed(bytes: bytes) }
 
     func count(_ table: Table) throws(HoldfastError) -> Int {
         guard let database = databases[table] else { return 0 }
