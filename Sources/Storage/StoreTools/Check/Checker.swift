@@ -286,7 +286,7 @@ struct Checker {
         _ row: RegionRow
     ) throws(HoldfastError) {
         let table = Table.dead(row.number)
-        let parked = (ledger[row.number]?.ranges ?? []).filter(\.row.isRemoval)
+        let parked = (ledger[row.number]?.ranges ?? []).lazy.filter(\.row.isRemoval)
         let gaps = QueueGaps(row: row, noted: parked.map { $0.first...$0.last })
         var dead = 0
         try view.read(table) { (key, value) throws(FormatError) in

@@ -22,7 +22,7 @@ struct QueueWalk {
     let region: RegionID
     let row: RegionRow
     /// The gaps that the table `lost` lists.
-    private let ranges: [LostRange]
+    private let ranges: LazyFilterSequence<[LostRange]>
     private let gaps: QueueGaps
     /// The hash chain's digest after each gap in the queue, keyed by the gap's last position.
     private let anchors: [UInt64: Hash128]
@@ -54,7 +54,7 @@ struct QueueWalk {
     init(region: RegionID, row: RegionRow, ranges: [LostRange], seen: [RegionID: SeenRanges]) {
         self.region = region
         self.row = row
-        self.ranges = ranges.filter(\.row.isGap)
+        self.ranges = ranges.lazy.filter(\.row.isGap)
         gaps = QueueGaps(row: row, noted: self.ranges.map { $0.first...$0.last })
         anchors = Dictionary(self.ranges.map { ($0.last, $0.row.anchor) }) { _, last in last }
         identities = QueuedIdentities(seen)

@@ -29,11 +29,9 @@ package struct StoreDigest: Sendable, Hashable {
             if let state = ControllerRows.timeless(key, fields) { sum.take(.controller, key, state) }
         }
         try view.forEachRow(of: .history) { key, fields in sum.take(.event, key, fields) }
-        var ledger = try view.ledgerItems()
         regions = []
         for (region, row) in try view.regionRows() {
-            let own = ledger.removeValue(forKey: LedgerOwner(region: region, queue: row.number)) ?? []
-            let digest = try view.digest(of: region, row, own)
+            let digest = try view.digest(of: region, row)
             regions.append(Region(region: region, digest: digest, row: row))
             var fields: [UInt8] = []
             fields.append(bigEndian: digest.high)
@@ -41,7 +39,11 @@ package struct StoreDigest: Sendable, Hashable {
             sum.take(.region, Key.region(region), fields)
         }
         // The rows of the table `lost` that no region has claimed above belong to queues that were removed.
-        for owner in ledger.keys.sorted() { for item in ledger[owner] ?? [] { sum.take(.lost, item.key, item.fields) } }
+        let owners = Set(regions.map { LedgerOwner(region: $0.region, queue: $0.row.number) })
+        try view.readAll(.lost) { (key, value) throws(FormatError) in
+            let (place, row) = try LostRow.read(key, value)
+            if !owners.contains(LedgerOwner(place)) { sum.take(row, at: place) }
+        }
         whole = sum.digest
     }
 }
@@ -73,14 +75,16 @@ private struct Sum {
         bytes.append(contentsOf: fields)
         digest = XXH3.hash128(bytes.span)
     }
-}
 
-/// The queue to which rows of the table `lost` belong.
-private struct LedgerOwner: Hashable, Comparable {
-    var region: RegionID
-    var queue: UInt32
-
-    static func < (lhs: Self, rhs: Self) -> Bool { (lhs.region, lhs.queue) < (rhs.region, rhs.queue) }
+    mutating func take(_ row: LostRow, at place: LostKey) {
+        var fields: [UInt8] = [row.reason.rawValue]
+        fields.append(bigEndian: place.first)
+        fields.append(bigEndian: place.last)
+        fields.append(bigEndian: row.at.milliseconds)
+        fields.append(bigEndian: row.entries)
+        fields.append(bigEndian: row.rawBytes)
+        take(.lost, Key.region(place.region), fields)
+    }
 }
 
 extension RegionRow {
@@ -104,35 +108,20 @@ extension StoreView {
         try readAll(table) { (key, value) throws(FormatError) in body(key, try Row.open(value, key: key, in: table)) }
     }
 
-    /// The rows of the table `lost` as items of the digest, by queue, in the order of their positions.
-    fileprivate func ledgerItems() throws(HoldfastError) -> [LedgerOwner: [(key: [UInt8], fields: [UInt8])]] {
-        var items: [LedgerOwner: [(key: [UInt8], fields: [UInt8])]] = [:]
-        try readAll(.lost) { (key, value) throws(FormatError) in
-            let (place, row) = try LostRow.read(key, value)
-            var fields: [UInt8] = [row.reason.rawValue]
-            fields.append(bigEndian: place.first)
-            fields.append(bigEndian: place.last)
-            fields.append(bigEndian: row.at.milliseconds)
-            fields.append(bigEndian: row.entries)
-            fields.append(bigEndian: row.rawBytes)
-            items[LedgerOwner(region: place.region, queue: place.queue), default: []]
-                .append((Key.region(place.region), fields))
-        }
-        return items
-    }
-
     /// Computes the digest of one region.
-    fileprivate func digest(
-        of region: RegionID,
-        _ row: RegionRow,
-        _ ledger: [(key: [UInt8], fields: [UInt8])]
-    ) throws(HoldfastError) -> Hash128 {
+    fileprivate func digest(of region: RegionID, _ row: RegionRow) throws(HoldfastError) -> Hash128 {
         var sum = Sum()
         sum.take(.region, Key.region(region), row.logicalFields)
         for (kind, table) in [(ItemKind.seen, Table.seen(row.number)), (.dead, .dead(row.number))] {
             try forEachRow(of: table) { key, fields in sum.take(kind, key, fields) }
         }
-        for item in ledger { sum.take(.lost, item.key, item.fields) }
+        let prefix = Key.lostPrefix(region, queue: row.number)
+        try scan(.lost, from: prefix) { (key, value) throws(HoldfastError) in
+            guard key.starts(with: prefix) else { return false }
+            let (place, lost) = try format("A row of 'lost'") { () throws(FormatError) in try LostRow.read(key, value) }
+            sum.take(lost, at: place)
+            return true
+        }
         return sum.digest
     }
 }

@@ -57,7 +57,16 @@ package final class StoreBuilder {
         }
         try put([1], key: Key.text(Superblock.Name.incomplete.rawValue), in: .superblock)
         try flush()
+        try engine { () throws(LMDBError) in try locateMap() }
         FaultPoint.reach(.buildBegin)
+    }
+
+    /// Reads one row, from whose address the environment learns which mapping to release as the file grows.
+    private func locateMap() throws(LMDBError) {
+        guard let database = databases[.superblock] else { return }
+        let transaction = try environment.beginRead()
+        var cursor = try transaction.cursor(database)
+        if try cursor.first() { transaction.noteStreamed(cursor) }
     }
 
     /// Adds a row with a checksum over its fields.
@@ -109,6 +118,8 @@ package final class StoreBuilder {
         try transact { (transaction) throws(LMDBError) in
             for pair in pairs {
                 let database = try self.database(pair.table, transaction)
+                // Each transaction reads the last pages of the previous one, which would otherwise stay resident.
+                transaction.noteStreamed(bytes: pair.value.count)
                 // Appending fills the pages completely; keys that are out of order are inserted instead.
                 guard self.lastKeys[pair.table].map({ $0.lexicographicallyPrecedes(pair.key) }) ?? true else {
                     try transaction.put(pair.key, pair.value.span, in: database)

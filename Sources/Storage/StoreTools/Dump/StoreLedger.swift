@@ -10,6 +10,16 @@ package struct LedgerItem: Sendable {
     package var row: Result<(place: LostKey, row: LostRow), FormatError>
 }
 
+/// The queue to which rows of the table `lost` belong.
+struct LedgerOwner: Hashable {
+    var region: RegionID
+    var queue: UInt32
+}
+
+extension LedgerOwner {
+    init(_ place: LostKey) { self.init(region: place.region, queue: place.queue) }
+}
+
 extension StoreReader {
     /// Calls `body` with each row of the table `lost`, in the order of region, queue and position, until it returns
     /// false.

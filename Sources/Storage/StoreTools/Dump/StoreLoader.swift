@@ -120,15 +120,17 @@ package final class StoreLoader {
 
     /// Adds an entry; the entries of a region must be added in the order of their positions.
     package func add(_ entry: QueueEntry, to region: RegionID) throws(HoldfastError) {
-        guard var queue = queues[region] else { throw Self.malformed("its header does not list region '\(region)'.") }
-        queues[region] = nil
+        // Take the queue out of the dictionary, so that changing it does not copy its arrays.
+        guard var queue = queues.removeValue(forKey: region) else {
+            throw Self.malformed("its header does not list region '\(region)'.")
+        }
         guard entry.position > 0, entry.position < .max, entry.position >= queue.next ?? 1 else {
             throw Self.malformed("position \(entry.position) of region '\(region)' is out of order.")
         }
         if queue.next != entry.position {
             try flush(&queue)
             if queue.first != nil { queue.noteGap(before: entry) }
-            let anchor = queue.anchors[entry.position]
+            let anchor = queue.anchors.removeValue(forKey: entry.position)
             if anchor == nil { queue.isRechained = true }
             queue.chain = anchor ?? .zero
         }

@@ -25,8 +25,8 @@ struct QueueRecovery {
     private var dead = PositionSet()
     /// The earlier positions of the writes that were also found at a later one.
     private var retried = PositionSet()
-    /// The digest of the hash chain before each run of consecutive entries, by the run's first position.
-    private var anchors: [UInt64: Hash128] = [:]
+    /// The digest of the hash chain before each run of consecutive entries, with the run's first position.
+    private var anchors: [(position: UInt64, chain: Hash128)] = []
 
     init(_ region: RegionID, queue number: UInt32, of recovery: Recovery, into loader: StoreLoader) {
         let rows = recovery.rows
@@ -36,14 +36,14 @@ struct QueueRecovery {
         known = rows.regions[region].flatMap { $0.number == number ? $0 : nil }
         row = known ?? RegionRow(number: number)
         seen = rows.seen[number] ?? IdentitySet()
-        let salvaged = rows.lost.values.filter { $0.place.region == region && $0.place.queue == number }
+        let salvaged = rows.lost[LedgerOwner(region: region, queue: number)] ?? LostRows()
         ledger = RecoveredLedger(salvaged, now: recovery.now)
         result = StoreRecover.Region(region: region, isAcknowledgedUnknown: known == nil || !recovery.isTrusted)
         result.isNameUnknown = recovery.unnamed.contains { $0.region == region && $0.number == number }
     }
 
     /// The feature bits that the written rows require.
-    var features: UInt64 { ledger.rows.values.reduce(0) { $0 | $1.features } }
+    var features: UInt64 { ledger.rows.features }
 
     mutating func write() throws(HoldfastError) {
         try copyWrites()
@@ -59,10 +59,7 @@ struct QueueRecovery {
         }
         if !result.lost.isEmpty || result.unaccounted > 0 || result.isAcknowledgedUnknown { row.needsResync = true }
         if recovery.areSharesExcessive { row.limits.sharePercent = nil }
-        for (range, lost) in ledger.rows {
-            let key = Key.lost(region, queue: row.number, first: range.lowerBound, last: range.upperBound)
-            try loader.put(lost.encoded(), key: key, in: .lost)
-        }
+        try loader.put(ledger.rows, of: LedgerOwner(region: region, queue: row.number))
         for (key, fields) in seen.rows { try loader.put(fields, key: key, in: .seen(row.number)) }
         try loader.put(row.encoded(), key: Key.region(region), in: .regions)
     }
@@ -101,7 +98,7 @@ struct QueueRecovery {
                 dead.append(position...position)
             case .entry(let chainBefore):
                 if queued.ranges.last?.upperBound != position - 1 {
-                    anchors[position] = chainBefore
+                    anchors.append((position, chainBefore))
                     loader.begin(region, at: position, chain: chainBefore)
                 }
                 try loader.add(entry, to: region)
@@ -180,15 +177,15 @@ struct QueueRecovery {
     private mutating func anchorGaps() {
         guard let lastQueued = queued.ranges.last?.upperBound else { return }
         // A removal at the end of the queue leaves the digest unchanged, whereas after a loss it is the last entry's.
-        let trailing = ledger.rows.filter { $0.key.lowerBound > lastQueued && $0.value.isGap }
-        if trailing.values.contains(where: \.isRemoval),
-            let last = trailing.first(where: { $0.key.upperBound + 1 == row.nextPosition }), last.value.anchor != .zero
+        let trailing = ledger.rows.filter { $0.range.lowerBound > lastQueued && $0.row.isGap }
+        if trailing.contains(where: \.row.isRemoval),
+            let last = trailing.first(where: { $0.range.upperBound + 1 == row.nextPosition }), last.row.anchor != .zero
         {
-            row.chain = last.value.anchor
+            row.chain = last.row.anchor
         }
-        anchors[row.nextPosition] = row.chain
+        anchors.append((row.nextPosition, row.chain))
         loader.begin(region, at: row.nextPosition, chain: row.chain)
-        ledger.setAnchors(anchors.filter { $0.key > row.headPosition })
+        ledger.setAnchors(anchors, from: row.headPosition)
     }
 
     private var droppedEntries: UInt64 { ledger.entries(.dropped, .expired, .discarded, .deleted) }

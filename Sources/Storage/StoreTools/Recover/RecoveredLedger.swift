@@ -8,34 +8,39 @@ private import ReplayStore
 /// A store requires that each position from the head on has either an entry or exactly one row that marks a gap, and
 /// that a dead letter among those positions lies in the gap of a removal.
 struct RecoveredLedger {
-    private(set) var rows: [ClosedRange<UInt64>: LostRow] = [:]
+    private(set) var rows: LostRows
     private let now: Timestamp
 
     /// Takes the salvaged rows, except for older versions of a row whose range has grown since.
-    init(_ salvaged: [(place: LostKey, row: LostRow)], now: Timestamp) {
+    init(_ salvaged: LostRows, now: Timestamp) {
         self.now = now
+        rows = salvaged
         var lastRemoved: UInt64 = 0
         var lastDropped: UInt64 = 0
-        let widestFirst = salvaged.sorted { ($0.place.first, $1.place.last) < ($1.place.first, $0.place.last) }
-        for (place, row) in widestFirst where (place.first...place.last).arePositions {
-            if row.isRemoval {
-                guard place.first > lastRemoved else { continue }
-                lastRemoved = place.last
-            } else if row.reason == .dropped || row.reason == .expired {
-                guard place.last > lastDropped else { continue }
-                lastDropped = place.last
+        var widestFirst = salvaged.map(\.range)
+        widestFirst.sort { ($0.lowerBound, $1.upperBound) < ($1.lowerBound, $0.upperBound) }
+        for range in widestFirst {
+            guard range.arePositions, let row = rows[range] else {
+                rows[range] = nil
+                continue
             }
-            rows[place.first...place.last] = row
+            if row.isRemoval {
+                if range.lowerBound > lastRemoved { lastRemoved = range.upperBound } else { rows[range] = nil }
+            } else if row.reason == .dropped || row.reason == .expired {
+                if range.upperBound > lastDropped { lastDropped = range.upperBound } else { rows[range] = nil }
+            }
         }
     }
 
     func positions(where isIncluded: (LostRow) -> Bool) -> PositionSet {
-        PositionSet(rows.compactMap { isIncluded($0.value) ? $0.key : nil })
+        var positions = PositionSet()
+        for (range, row) in rows where isIncluded(row) { positions.append(range) }
+        return positions
     }
 
     /// The number of entries that the rows with these reasons account for.
     func entries(_ reasons: LostRow.Reason...) -> UInt64 {
-        rows.values.reduce(0) { reasons.contains($1.reason) ? $0 &+ $1.entries : $0 }
+        rows.reduce(0) { reasons.contains($1.row.reason) ? $0 &+ $1.row.entries : $0 }
     }
 
     private func newRow(_ reason: LostRow.Reason, entries: UInt64, anchor: Hash128 = .zero) -> LostRow {
@@ -47,7 +52,9 @@ struct RecoveredLedger {
     /// Removes the records of damage from `head` on that cover a salvaged write, or another gap.
     mutating func removeLosses(overlapping writes: PositionSet, from head: UInt64) {
         let explained = writes.union(positions { !$0.isLoss })
-        rows = rows.filter { range, row in !row.isLoss || range.upperBound < head || !explained.overlaps(range) }
+        for (range, row) in rows where row.isLoss && range.upperBound >= head && explained.overlaps(range) {
+            rows[range] = nil
+        }
     }
 
     /// Records the gap of entries that became dead letters.
@@ -80,8 +87,8 @@ struct RecoveredLedger {
 
     /// Joins adjacent records of damage from `head` on, because the head passes over them only as one range.
     mutating func mergeLosses(from head: UInt64) {
-        let losses = rows.filter { $0.value.isLoss && $0.key.upperBound >= head }
-        let merged = PositionSet(Array(losses.keys)).ranges
+        let losses = rows.filter { $0.row.isLoss && $0.range.upperBound >= head }
+        let merged = PositionSet(losses.map(\.range)).ranges
         for (range, row) in losses {
             let whole = merged[merged.partitionPoint { $0.upperBound >= range.lowerBound }]
             guard whole != range else { continue }
@@ -90,10 +97,13 @@ struct RecoveredLedger {
         }
     }
 
-    /// Sets the digest with which the hash chain resumes after each gap, given by the position that follows the gap.
-    mutating func setAnchors(_ anchors: [UInt64: Hash128]) {
-        for (range, row) in rows where row.isGap {
-            if let anchor = anchors[range.upperBound + 1] { rows[range]?.anchor = anchor }
+    /// Sets the digest with which the hash chain resumes after each gap from `head` on.
+    ///
+    /// `anchors` has the positions that follow the gaps, in ascending order.
+    mutating func setAnchors(_ anchors: [(position: UInt64, chain: Hash128)], from head: UInt64) {
+        for (range, row) in rows where row.isGap && range.upperBound >= head {
+            let next = anchors[anchors.partitionPoint { $0.position > range.upperBound }...].first
+            if let next, next.position == range.upperBound + 1 { rows[range]?.anchor = next.chain }
         }
     }
 
@@ -105,7 +115,7 @@ struct RecoveredLedger {
     /// positions counts them.
     mutating func addUnaccounted(_ entries: UInt64, passed: Range<UInt64>) -> Bool {
         let last = passed.last { rows[passed.lowerBound...$0].map { $0.reason == .missing } ?? true }
-        let other = rows.filter { $0.value.reason == .missing }.keys.min { $0.lowerBound < $1.lowerBound }
+        let other = rows.first { $0.row.reason == .missing }?.range
         guard let range = last.map({ passed.lowerBound...$0 }) ?? other else { return false }
         rows[range] = newRow(.missing, entries: entries &+ (rows[range]?.entries ?? 0))
         return true
@@ -114,8 +124,7 @@ struct RecoveredLedger {
     /// Lowers the counts of dropped and lost entries until they add up to at most `entriesMax`.
     mutating func limitEntries(to entriesMax: UInt64) {
         var remaining = entriesMax
-        let counted = rows.filter { ![.parked, .moved].contains($0.value.reason) }
-        for (range, row) in counted.sorted(by: { $0.key.lowerBound < $1.key.lowerBound }) {
+        for (range, row) in rows where row.reason != .parked && row.reason != .moved {
             rows[range]?.entries = min(row.entries, remaining)
             remaining -= min(row.entries, remaining)
         }

@@ -175,9 +175,7 @@ struct Recovery {
             FaultPoint.reach(.recoverQueue)
         }
         // Keep the lost ranges of removed queues, including earlier queues of a region that now has a new one.
-        for (key, found) in rows.lost where numbers[found.place.region] != found.place.queue {
-            try loader.put(found.row.encoded(), key: key, in: .lost)
-        }
+        for (owner, lost) in rows.lost where numbers[owner.region] != owner.queue { try loader.put(lost, of: owner) }
         try writeController(snapshot, loader)
         for (number, bytes) in rows.dictionaries {
             for copy in 0..<DictionaryRow.copies {

@@ -71,8 +71,12 @@ struct SalvagedQueue {
     {
         var next = window.lowerBound
         var chain = Chain(.zero)
-        let byPosition = Dictionary(grouping: blocks, by: \.header.firstPosition)
-        for (_, versions) in byPosition.sorted(by: { $0.key < $1.key }) {
+        // Sort the indices, because a sorted copy of the blocks would be large if each has only one entry.
+        var rest = blocks.indices.sorted { blocks[$0].header.firstPosition < blocks[$1].header.firstPosition }[...]
+        while let first = rest.first {
+            let position = blocks[first].header.firstPosition
+            let versions = rest.prefix { blocks[$0].header.firstPosition == position }.map { blocks[$0] }
+            rest = rest.dropFirst(versions.count)
             // If several versions of a block were found, begin with those that continue the chain.
             let digest = chain.digest
             let continues = { (place: SalvagedRows.BlockPlace) in place.header.chainBefore == digest }

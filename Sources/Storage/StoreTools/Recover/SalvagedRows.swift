@@ -22,7 +22,7 @@ struct SalvagedRows {
     private(set) var kept = RetainedChanges()
     private(set) var regions: [RegionID: RegionRow] = [:]
     private(set) var blocks: [UInt32: [BlockPlace]] = [:]
-    private(set) var lost: [[UInt8]: (place: LostKey, row: LostRow)] = [:]
+    private(set) var lost: [LedgerOwner: LostRows] = [:]
     private(set) var history: [UInt64: [UInt8]] = [:]
     private(set) var dictionaries: [UInt32: [UInt8]] = [:]
     private(set) var raft: [[UInt8]: [UInt8]] = [:]
@@ -46,7 +46,7 @@ struct SalvagedRows {
 
     /// The queue numbers in all rows and blocks.
     var queueNumbers: [UInt32] {
-        let named = regions.values.map(\.number) + lost.values.map(\.place.queue)
+        let named = regions.values.map(\.number) + lost.keys.map(\.queue)
         return named + blocks.keys + seen.keys + dead.keys
     }
 
@@ -71,14 +71,14 @@ struct SalvagedRows {
 
     /// Adds the blocks and dictionaries in overflow pages, which stay intact when the leaf that refers to them is lost.
     mutating func takeOverflowValues(in pages: [UInt64], of file: PageFile) throws(HoldfastError) {
-        let found = Set(blocks.values.joined().map(\.header))
+        // Hashes stand for the headers to save memory; they are as long as the checksums that verify the blocks.
+        let found = Set(blocks.values.joined().map(\.header.hashValue))
         var dictionaryPages: [UInt64] = []
         for page in pages {
             guard let bytes = try file.salvage(overflow: page) else { continue }
             if bytes.starts(with: Self.zstdDictionaryMagic) { dictionaryPages.append(page) }
-            guard let header = try? BlockHeader(verifyingPrefixOf: bytes.span), !found.contains(header) else {
-                continue
-            }
+            guard let header = try? BlockHeader(verifyingPrefixOf: bytes.span), !found.contains(header.hashValue)
+            else { continue }
             let location = SalvagedLocation.overflow(page, bytes: UInt32(header.blockSize))
             blocks[header.queue, default: []].append(BlockPlace(header: header, location: location))
         }
@@ -108,8 +108,8 @@ struct SalvagedRows {
         if let (region, row) = try? RegionRow.read(key, value.span) {
             if let known = regions[region], !row.isNewer(than: known) { return true }
             regions[region] = row
-        } else if let found = try? LostRow.read(key, value.span) {
-            lost[key] = found
+        } else if let (place, row) = try? LostRow.read(key, value.span) {
+            lost[LedgerOwner(place), default: LostRows()][place.first...place.last] = row
         } else if (try? EventRow.read(key, value.span)) != nil, let number = try? Key.number(from: key.span) {
             // Ignore an event numbered `UInt64.max`, because the number of the next event would overflow.
             if number < .max { history[number] = value }
@@ -173,7 +173,7 @@ struct SalvagedRows {
         if new.backedUp == nil, hasDamagedBackupRow { new.backedUp = now }
         let features = superblock[.format].flatMap { try? Superblock.format(decoding: $0).1 } ?? 0
         new.hasWAL = features & Superblock.walFeature != 0 || controller[WALState.key] != nil
-        for found in lost.values { new.incompatibleFeatures |= found.row.features }
+        for rows in lost.values { new.incompatibleFeatures |= rows.features }
         for row in regions.values { new.incompatibleFeatures |= row.features }
         return new
     }
@@ -270,7 +270,10 @@ struct SalvagedRows {
         case (.delete, .superblock):
             kept.requeues.remove(key: key)
             if key == RetainedChanges.markedByMoveKey { kept.markedByMove = [] }
-        case (.delete, .lost): lost[key] = nil
+        case (.delete, .lost):
+            if let place = try? LostKey(decoding: key.span) {
+                lost[LedgerOwner(place)]?[place.first...place.last] = nil
+            }
         case (.delete, .history): if let number = try? Key.number(from: key.span) { history[number] = nil }
         case (.delete, .controller): controller[key] = nil
         case (.clear, .queue(let queue)): blocks[queue] = nil
@@ -299,11 +302,11 @@ struct SalvagedRows {
 
     /// Forgets the queues that were removed with their regions, so that a region that was added again is not given one.
     mutating func forgetRemovedQueues() {
-        for (place, row) in lost.values where row.reason == .removed {
-            names[place.queue] = nil
-            blocks[place.queue] = nil
-            dead[place.queue] = nil
-            if regions[place.region]?.number == place.queue { regions[place.region] = nil }
+        for (owner, rows) in lost where rows.contains(where: { $0.row.reason == .removed }) {
+            names[owner.queue] = nil
+            blocks[owner.queue] = nil
+            dead[owner.queue] = nil
+            if regions[owner.region]?.number == owner.queue { regions[owner.region] = nil }
         }
     }
 }
