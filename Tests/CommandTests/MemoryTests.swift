@@ -112,6 +112,33 @@ import Testing
         #expect(try peakKibibytes(arguments) - baseline < 56 << 10)
     }
 
+    @Test("recover needs little memory for each gap that scattered dead letters leave in a queue")
+    func scatteredDeadLetters() throws {
+        let gaps = Rounds.count(26_000, thorough: 100_000)
+        let made = try ToolStore()
+        let pair = #"{"key":"queued","value":""}\#n{"key":"parked","value":""}\#n"#
+        try #require(try made.run("append", "--region", "eu", input: String(repeating: pair, count: gaps)).status == 0)
+        try #require(try made.run("park", "--region", "eu", "--key", "parked", "--yes").status == 0)
+        let baseline = try peakKibibytes(["check", made.path, "--level", "full"])
+        let peak = try peakKibibytes(["recover", made.path, "--to", made.directory.appending("new")])
+        #expect((peak - baseline) << 10 < 16 << 20 + 600 * gaps)
+    }
+
+    @Test("a retry does not keep the queue resident while it checks the order of the writes")
+    func retryBehindLongQueue() async throws {
+        let made = try ToolStore()
+        try made.run("append", "--region", "eu", input: #"{"key":"parked","value":""}"#)
+        try #require(try made.run("park", "--region", "eu", "--key", "parked", "--yes").status == 0)
+        let store = try await open(made.path)
+        for sequence in 1...UInt64(64) {
+            let noise = Noise.write(sequence, 1 << 20)
+            _ = try await store.append([noise], to: [region], ifEpoch: nil, at: Timestamp(milliseconds: 0))
+        }
+        await store.close()
+        let baseline = try peakKibibytes(["check", made.path, "--level", "full"])
+        #expect(try peakKibibytes(["dlq", "retry", made.path, "--region", "eu", "--all"]) - baseline < 40 << 10)
+    }
+
     /// The largest resident size of the tool, which the shell reads from `/proc` until the tool has ended.
     private func peakKibibytes(_ arguments: [String]) throws -> Int {
         let script =
