@@ -122,7 +122,7 @@ import Testing
             "holdfast_commits_total", "holdfast_replay_sent_writes_total",
             "holdfast_replay_redelivered_writes_total", "holdfast_replay_failed_sends_total",
             "holdfast_queue_growth", "holdfast_replay_batch_entries", "holdfast_replay_rate_limit",
-            "holdfast_replay_seconds_to_drained",
+            "holdfast_replay_seconds_to_drained", "holdfast_primary_blocked_seconds",
         ]
         var expected: [String: (type: String, help: String)] = [:]
         for line in try Tool.metricRows() {

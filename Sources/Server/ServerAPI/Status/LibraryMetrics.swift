@@ -29,6 +29,7 @@ final class LibraryMetrics: MetricsFactory {
         .batchEntries: (.gauge, "The current limit on the entries in a batch."),
         .rateLimit: (.gauge, "The current rate limit, in entries per second; 0 means no limit."),
         .secondsToDrained: (.gauge, "The estimated time until the queue is empty; -1 if it is unknown."),
+        .primaryBlockedSeconds: (.gauge, "For how long the primary has been unable to confirm writes."),
     ]
 
     /// The samples of one metric, for one region or for the whole store.

@@ -48,6 +48,7 @@ package enum MetricName: String, CaseIterable, Sendable {
     case batchEntries = "holdfast_replay_batch_entries"
     case rateLimit = "holdfast_replay_rate_limit"
     case secondsToDrained = "holdfast_replay_seconds_to_drained"
+    case primaryBlockedSeconds = "holdfast_primary_blocked_seconds"
 
     /// The counter for a region.
     ///
@@ -162,6 +163,7 @@ package struct ReplayMetrics: Sendable {
     private let batch: Gauge
     private let rate: Gauge
     private let toDrained: Gauge
+    private let blockedSeconds: Gauge
 
     package init(_ region: RegionID) {
         sent = MetricName.sentWrites.counter(region)
@@ -171,6 +173,7 @@ package struct ReplayMetrics: Sendable {
         batch = MetricName.batchEntries.gauge(region)
         rate = MetricName.rateLimit.gauge(region)
         toDrained = MetricName.secondsToDrained.gauge(region)
+        blockedSeconds = MetricName.primaryBlockedSeconds.gauge(region)
     }
 
     /// Counts the `entries` of a batch that is about to be sent, of which `repeated` have been sent before.
@@ -184,6 +187,9 @@ package struct ReplayMetrics: Sendable {
 
     /// Counts a failed send.
     package func failed() { failures.increment() }
+
+    /// Reports for how long the region, as the primary, has been unable to confirm writes.
+    package func blocked(milliseconds: Int64) { blockedSeconds.record(Double(milliseconds) / 1000) }
 
     /// Reports the replay's current rate limit and batch size, and the estimated time to empty the queue at its recent
     /// speed.

@@ -33,7 +33,7 @@ extension MetricName {
         case .awaitsReadmission: (.gauge, "1 while a demoted region is responding again but has not been readmitted.")
         case .acceptedBytes, .duplicateWrites, .refusedCalls, .commits, .transactionSeconds, .syncSeconds,
             .callsPerCommit, .sentWrites, .redeliveredWrites, .failedSends, .sendSeconds, .batchEntries, .rateLimit,
-            .secondsToDrained, .queueGrowth:
+            .secondsToDrained, .primaryBlockedSeconds, .queueGrowth:
             nil
         }
     }
