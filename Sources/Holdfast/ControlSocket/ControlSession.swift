@@ -322,7 +322,7 @@ extension Health {
                 "entries": region.entries, "oldestMs": region.oldestMilliseconds, "dead": region.deadLetters,
                 "paused": region.isPaused, "needsResync": region.needsResync, "concerns": region.concerns,
                 "failures": replay?.failures, "lastError": replay?.lastError ?? replay?.storeError?.message,
-                "lastDeliveredAtMs": replay?.lastDeliveredAt,
+                "lastDeliveredAtMs": replay?.lastDeliveredAt, "blockedMs": region.blockedMilliseconds,
             ]
         }
         return [

@@ -27,6 +27,10 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
         public var pauseReason: String
         /// The utilisation of the queue's most heavily used limit, where 1 is full; nil without limits.
         public var limitUse: Double?
+        /// For how long this primary has been unable to confirm writes under write-ahead replication, in milliseconds.
+        ///
+        /// It is nil unless the region is blocked, for example by a lock, and is a concern from ten seconds on.
+        public var blockedMilliseconds: Int64?
         /// Whether the last attempt to send a batch to the region has failed.
         package var isFailing = false
         /// Whether the process that sends the queues has no URL for the region.
@@ -47,6 +51,7 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
                 case .sendsFail: "deliveries are failing"
                 case .noAddress: "has no address"
                 case .rowsDiffer: "its rows differ from those of other regions"
+                case .primaryBlocked: "confirms no writes"
                 }
             }
         }
@@ -106,6 +111,7 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
         for region in regions {
             var words = "\(region.region) \(region.state.rawValue)"
             if region.entries > 0 { words += " \(region.entries) queued, oldest \(region.oldestMilliseconds / 1000) s" }
+            if let age = region.blockedMilliseconds { words += ", blocked for \(age / 1000) s" }
             if !region.concerns.isEmpty { words += " (" + region.concerns.joined(separator: ", ") + ")" }
             parts.append(words)
         }
@@ -145,6 +151,7 @@ extension Health {
                 status.report()
                 var region = Region(status, queue, now: now)
                 if board.status(of: queue.region)?.failures ?? 0 > 0 { region.isFailing = true }
+                region.blockedMilliseconds = board.blockedMilliseconds(of: queue.region)
                 region.rowDifference = comparison.diagnosis(of: queue.region)
                 if wal != nil { status.report(rowsDiffer: region.rowDifference != nil) }
                 regions.append(region)

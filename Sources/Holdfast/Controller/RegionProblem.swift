@@ -21,6 +21,11 @@ package enum RegionProblem: String, CaseIterable, Sendable {
     case noAddress
     /// The rows of the region's database differ from those of another region.
     case rowsDiffer
+    /// The primary sends heartbeats, but confirms no writes.
+    case primaryBlocked
+
+    /// The default timeout of a request: clients see errors once the primary has been blocked for this long.
+    fileprivate static let blockedMillisecondsMin: Int64 = 10_000
 }
 
 extension Health.Region {
@@ -62,6 +67,8 @@ extension Health.Region {
             case .sendsFail: isWaiting && isFailing && !lacksAddress
             case .noAddress: isWaiting && lacksAddress
             case .rowsDiffer: rowDifference != nil
+            case .primaryBlocked:
+                role.isActingPrimary && blockedMilliseconds ?? 0 >= RegionProblem.blockedMillisecondsMin
             }
         }
     }

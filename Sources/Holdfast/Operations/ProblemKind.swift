@@ -13,7 +13,7 @@ package enum ProblemKind: String, CaseIterable, Sendable {
     // A region.
     case silent, awaitsReadmission, paused, noAddress, sendsFail, nearLimit, deadLetters, deadLetterSpace, needsResync
     // A region's database, under write-ahead replication.
-    case database, rowsDiffer
+    case database, rowsDiffer, primaryBlocked
 
     /// The fraction of a limit from which its use is a problem.
     package static let limitUseMax = 0.8

@@ -33,6 +33,9 @@ package final class ConsumerRegistry: Sendable {
     /// The status of the replay that sends to a region; nil if none does.
     func status(of region: RegionID) -> ReplayStatus? { statuses.withLock { $0[region] }?.withLock { $0 } }
 
+    /// For how long the primary has confirmed no writes; nil unless it is blocked, and this process delivers to it.
+    package func blockedMilliseconds(of region: RegionID) -> Int64? { status(of: region)?.blockedMilliseconds }
+
     /// Registers the status of the replay to a region, so that health reports can read it; nil unregisters it.
     func show(_ status: Lock<ReplayStatus>?, of region: RegionID) { statuses.withLock { $0[region] = status } }
 

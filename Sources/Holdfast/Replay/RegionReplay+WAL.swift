@@ -12,7 +12,7 @@ extension RegionReplay {
     /// The interval between attempts to switch a region's database to the new log during a reset; it is short because
     /// all writes are blocked until the reset ends.
     private static let claimMilliseconds: Int64 = 200
-    private static let responseMilliseconds: Int64 = 5000
+    static let responseMilliseconds: Int64 = 5000
 
     private var samples: SampleExchange { queues.board.samples }
 
@@ -32,6 +32,7 @@ extension RegionReplay {
         }
         samples.note(response.withLock { $0 }, from: region, to: check)
         guard case .delivered = attempt.outcome, let response = response.withLock({ $0 }) else {
+            noteBlockage(afterFailed: attempt, wal, &progress)
             return try await conclude(attempt, batch, snapshot, &progress)
         }
         let through = FailoverCommand.QueuePlace(queue: batch.queue, position: batch.through)
@@ -52,7 +53,9 @@ extension RegionReplay {
         guard left <= 0 || check != nil else { return await waitForChange(after: snapshot.version, atMost: left) }
         let response = try await exchange(WALDelivery(to: region, log: wal.id, .probe(head)), with: check)
         progress.probedAt = elapsed
-        guard let response else { return }
+        guard let response else {
+            return noteBlockage(afterProbeError: status.withLock { $0.lastError }, wal, &progress)
+        }
         try await report(response, through: nil, wal, snapshot, &progress)
     }
 
@@ -123,6 +126,7 @@ extension RegionReplay {
         _ progress: inout Progress
     ) async throws(HoldfastError) {
         progress.probedAt = elapsed
+        noteBlockage(reportedIn: response, wal, &progress)
         let isMarked = snapshot.row.needsResync
         var cursor = response.cursor
         if response.corruption != nil { cursor.position.tag = WALPosition.corruptTag }

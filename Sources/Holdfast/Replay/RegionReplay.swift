@@ -93,6 +93,7 @@ final class RegionReplay: Sendable {
         var busySince: Int64?
         /// When the region's database was last compared with the write-ahead log.
         var probedAt: Int64?
+        var blockage: Blockage?
     }
 
     /// A snapshot of the queue and its settings.
@@ -133,6 +134,8 @@ final class RegionReplay: Sendable {
         defer { withExtendedLifetime(claim) {} }
         queues.board.show(status, of: region)
         defer { queues.board.show(nil, of: region) }
+        metrics.blocked(milliseconds: 0)
+        defer { publish(blockedMilliseconds: nil) }
         // Run the liveness probes and the comparison in child tasks, which are cancelled when this function returns.
         async let _: Void? = probes?.run()
         async let _: Void = RowComparison.run(self)
@@ -154,6 +157,7 @@ final class RegionReplay: Sendable {
                         log(.notice, "The region was removed from the deployment; its replay waits for its return", [:])
                     }
                     progress.isAway = true
+                    publish(blockedMilliseconds: nil)
                     if !isEnding { await waitForChange(after: version) }
                 default: await waitOut(error, &progress)
                 }
@@ -202,6 +206,7 @@ final class RegionReplay: Sendable {
         if snapshot.row.isPaused || snapshot.settings != progress.pace.settings { progress.wait.skip() }
         progress.pace.set(snapshot.settings)
         publish(progress, snapshot)
+        reviewBlockage(snapshot, &progress)
         if snapshot.row.isPaused || snapshot.row.entries == 0 {
             // There is nothing to send, so exclude the idle time from the throughput. The read has succeeded, so clear
             // any earlier store error.

@@ -85,6 +85,8 @@ public struct ReplayStatus: Sendable, Hashable {
     public var lastDeliveredAt: Timestamp?
     /// The number of entries that this service has sent again.
     public var redeliveries: UInt64 = 0
+    /// See ``Health/Region/blockedMilliseconds``.
+    var blockedMilliseconds: Int64?
 }
 
 /// Delivers the entries of each queue to its region, in order and at least once.

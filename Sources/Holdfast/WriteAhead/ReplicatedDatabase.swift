@@ -229,7 +229,10 @@ public final class ReplicatedDatabase: Sendable {
     public func receive(_ message: some Sequence<UInt8>) async throws -> [UInt8] {
         let message = Array(message)
         // `HTTPSink` probes a region with an empty body.
-        return message.isEmpty ? [] : try await connection.receive(try WALDelivery(decoding: message)).encoded
+        guard !message.isEmpty else { return [] }
+        var response = try await connection.receive(try WALDelivery(decoding: message))
+        response.blockedMilliseconds = writer.blockedMilliseconds
+        return response.encoded
     }
 
     /// Handles a message from the ``ControllerLink`` of another region; see ``RegionService/answer(_:)``.

@@ -207,11 +207,14 @@ extension HoldfastError {
         )
     }
 
+    /// The words by which the store recognises ``cannotCommit(in:_:)`` in a response.
+    static let cannotCommitMarker = "cannot commit, so the region sends no heartbeats"
+
     static func cannotCommit(in region: RegionID, _ cause: String) -> Self {
         Self(
             code: .overloaded,
-            message: "The database of region '\(region)' cannot commit, so the region sends no heartbeats. It resumes "
-                + "when the database works again. The error was: \(cause)",
+            message: "The database of region '\(region)' \(cannotCommitMarker). It resumes when the database works "
+                + "again. The error was: \(cause)",
             region: region
         )
     }

@@ -83,6 +83,8 @@ struct WALResponse: Sendable {
     var hasLostTransaction = false
     /// The error with which the database has reported corruption; it then does not fit.
     var corruption: String?
+    /// For how long the region's writer has had requests without confirming any; nil if it is not blocked.
+    var blockedMilliseconds: UInt32?
 
     init(_ cursor: DatabaseCursor, fits: Bool) { (self.cursor, self.fits) = (cursor, fits) }
 
@@ -99,6 +101,7 @@ struct WALResponse: Sendable {
                 response.sample = try members.optional("sample", JSONFields.self).map(RowSample.init(_:))
                 response.hasLostTransaction = try members.optional("lostTransaction") ?? false
                 response.corruption = try members.optional("corruption")
+                response.blockedMilliseconds = try members.optional("blockedMs")
                 return response
             }
         } catch {
@@ -110,7 +113,7 @@ struct WALResponse: Sendable {
         let members: JSONFields = [
             "deployment": cursor.deployment, "log": cursor.log, "position": cursor.position, "fits": fits,
             "engine": engine, "sample": sample?.fields, "lostTransaction": hasLostTransaction ? true : nil,
-            "corruption": corruption,
+            "corruption": corruption, "blockedMs": blockedMilliseconds,
         ]
         return ControlMessage("ok", members).linked
     }

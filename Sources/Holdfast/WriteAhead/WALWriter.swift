@@ -35,6 +35,7 @@ final class WALWriter: RegionWorker {
     private let logger: Logger
     let waiting = Lock<[WALRequest]>([])
     private let outage = LogThrottle()
+    private let blockage = Lock(WriterBlockage())
 
     init(_ connection: WALConnection, _ link: any ControllerLink, _ logger: Logger) {
         (self.connection, self.link, self.logger) = (connection, link, logger)
@@ -42,6 +43,12 @@ final class WALWriter: RegionWorker {
 
     private var region: RegionID { connection.region }
     var time: any TimeSource { connection.time }
+
+    /// For how long the writer has had requests without confirming any; nil below one second, which is ordinary.
+    var blockedMilliseconds: UInt32? {
+        let age = blockage.withLock { $0.milliseconds(at: time.elapsedMilliseconds) }
+        return age >= 1000 ? UInt32(clamping: age) : nil
+    }
 
     /// Always true: a request is in the log before it is confirmed, so a switchover has nothing to wait for.
     func isDrained() -> Bool { true }
@@ -129,6 +136,7 @@ final class WALWriter: RegionWorker {
 
     /// Applies the requests (R2), appends their entries (R3), and reports their outcomes only after the commit (R4).
     private func commit(_ batch: [WALRequest], fence: inout UInt64) async throws {
+        blockage.withLock { $0.beginTransaction(at: time.elapsedMilliseconds) }
         let results = try await connection.transaction { transaction in
             let start = transaction.cursor
             let (applied, results) = try await apply(batch, in: &transaction)
@@ -159,14 +167,21 @@ final class WALWriter: RegionWorker {
             return results
         }
         var postponed: [WALRequest] = []
+        var hasConfirmed = false
         for request in batch {
             if let result = results[Array(request.id.utf8)] {
+                if (try? result.get())?.isRepeated == false, !request.isAbandoned { hasConfirmed = true }
                 request.finish(result)
             } else {
                 postponed.append(request)
             }
         }
         if !postponed.isEmpty { requeue(postponed) }
+        endTransaction(hasConfirmed ? .confirmed : postponed.isEmpty ? .inconclusive : .failed)
+    }
+
+    private func endTransaction(_ outcome: WriterBlockage.Outcome) {
+        blockage.withLock { $0.endTransaction(outcome, at: time.elapsedMilliseconds) }
     }
 
     private func apply(_ batch: [WALRequest], in transaction: inout WALTransaction) async throws
@@ -233,6 +248,8 @@ final class WALWriter: RegionWorker {
     /// Fails the requests of a rolled-back transaction if a retry cannot help, and otherwise requeues them.
     private func recover(from error: any Error, _ batch: [WALRequest], _ progress: inout Progress) async {
         let refusal = error as? HoldfastError
+        // The store's refusals and outages have reports of their own, so only an error of the database counts.
+        endTransaction((error as? WALTransaction.Aborted)?.kind == .transient ? .failed : .inconclusive)
         if let refusal, batch.count > 1, refusal.neverFits || refusal.code == .tooLarge {
             progress.requestsMax = batch.count / 2
             return requeue(batch)
