@@ -12,6 +12,13 @@ groups:
           summary: "The acting primary {{ $labels.region }} sends no heartbeats, and no other region has taken over."
           page: Runbook.md#a-region-fails
 
+      - alert: HoldfastPrimaryBlocked
+        expr: max by (job, region) (holdfast_primary_blocked_seconds) > 30
+        labels: {severity: critical}
+        annotations:
+          summary: "The acting primary {{ $labels.region }} has been unable to confirm writes for {{ $value | humanizeDuration }}."
+          page: Runbook.md#the-primary-is-blocked
+
       - alert: HoldfastRegionSilent
         expr: max by (job, region) (holdfast_region_state{state=~"suspect|failed"}) == 1
         for: 2m

@@ -9,6 +9,7 @@ import signal
 import subprocess
 from unittest import mock
 
+from empty_database import EmptyDatabase
 from harness import DEPLOYMENT, ROOT, Node, Sickness, ask, free_port, make_certificate, probe, tool, until, writes
 from test_replica_disks import append, fill
 from test_restore import RestoringTest
@@ -22,6 +23,7 @@ OWN_WORDS = {
     "nearLimit": "of at most",
     "needsResync": "are missing",
     "paused": "is paused",
+    "primaryBlocked": "unable to confirm writes for 1",
     "rowsDiffer": "table 't' (id > 1)",
     "silent": "and failed",
 }
@@ -136,6 +138,39 @@ class ProblemTest(RestoringTest):
         self.assertEqual(node.metrics()['holdfast_region_problem{region="eu",problem="rowsDiffer"}'], 1)
         public = ask(f"http://127.0.0.1:{port}", "GET", "/metrics").text
         self.assertEqual(('holdfast_rows_differ{region="eu"} 1' in public, "id > 1" in public), (True, False))
+
+    def databases(self) -> tuple[EmptyDatabase, list[str]]:
+        """Returns the primary's database, and the options of a node with two regions."""
+        us, eu = self.enterContext(EmptyDatabase()), self.enterContext(EmptyDatabase())
+        return us, ["--deployment=us,eu", f"--region=us={us.url}", f"--region=eu={eu.url}"]
+
+    def blocked_regions(self, store: object) -> list[str]:
+        rows = map(json.loads, tool("replication", "status", store, "--format", "jsonl").stdout.splitlines())
+        return [row["region"] for row in rows if row.get("blockedMs", 0) >= 3_600_000]
+
+    def test_a_blocked_primary(self) -> None:
+        database, options = self.databases()
+        node, age = self.local(*options), 'holdfast_primary_blocked_seconds{region="us"}'
+        until(lambda: node.ask("POST", "/link", "wal-start {}").text.startswith("ok"))
+        database.blocked_milliseconds = 1000
+        until(lambda: node.metrics().get(age), pause=0.1)
+        self.assertNotIn("primaryBlocked", shown(node))
+        database.blocked_milliseconds = 3_600_000
+        self.reported(node, "primaryBlocked")
+        self.assertGreaterEqual(node.metrics()[age], 3600)
+        self.assertEqual(node.metrics()['holdfast_region_problem{region="us",problem="primaryBlocked"}'], 1)
+        until(lambda: self.blocked_regions(node.directory) == ["us"])
+        node.post("/fail?region=us")
+        until(lambda: node.metrics()[age] == 0, pause=0.1)
+        self.assertNotIn("primaryBlocked", shown(node))
+
+    def test_every_replica_shows_a_blocked_primary(self) -> None:
+        database, options = self.databases()
+        database.blocked_milliseconds = 3_600_000
+        nodes = [self.replica(*options, name=name) for name in ("r1", "r2")]
+        until(lambda: nodes[0].ask("POST", "/link", "wal-start {}").text.startswith("ok"), pause=0.1)
+        until(lambda: all("primaryBlocked" in shown(node) for node in nodes), pause=0.1)
+        self.assertEqual([self.blocked_regions(node.url) for node in nodes], [["us"], ["us"]])
 
     def test_a_replica_without_a_source_for_its_state(self) -> None:
         tool("init", "s", "--local", "us", "--regions", "us,eu")

@@ -55,6 +55,25 @@ tests:
       - expr: max by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 13m
         exp_samples: [{"labels": "{alertname=\"HoldfastCertificateExpires\"}", "value": 1}]
+  - name: the primary runs a slow write, and later waits for a lock until that is released
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_primary_blocked_seconds{job="holdfast",instance="r1",region="us"}', values: '0 20 15 75 0'}
+      - {series: 'holdfast_primary_blocked_seconds{job="holdfast",instance="r1",region="eu"}', values: '0x4'}
+    alert_rule_test:
+      - {alertname: HoldfastPrimaryBlocked, eval_time: 2m, exp_alerts: []}
+      - alertname: HoldfastPrimaryBlocked
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: holdfast, region: us}
+            exp_annotations:
+              summary: "The acting primary us has been unable to confirm writes for 1m 15s."
+              page: Runbook.md#the-primary-is-blocked
+      - {alertname: HoldfastPrimaryBlocked, eval_time: 4m, exp_alerts: []}
+    promql_expr_test:
+      - expr: max by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{"labels": "{alertname=\"HoldfastPrimaryBlocked\"}", "value": 1}]
   - name: the rows of one region differ
     interval: 1m
     input_series:

@@ -70,6 +70,17 @@ package struct NodeClient: Sendable {
         }
     }
 
+    /// The state of the deliveries to each region, as `GET /status` shows it; a replica gets it from the leader.
+    package func deliveries() throws(HoldfastError) -> [JSONFields] {
+        let body = try call("/status", nil, seconds: 10, isChange: false)
+        do throws(JSONError) {
+            let regions: [JSONFields] = try (JSONFields(json: try JSON(parsing: body)) ?? [:]).required("regions")
+            return regions.compactMap { try? $0.required("delivery") }
+        } catch {
+            throw errors.unreadable(error.description)
+        }
+    }
+
     /// Downloads the data file of a new backup to `path`, which must not exist yet.
     package func downloadBackup(to path: String) throws(HoldfastError) {
         let file = try system { () throws(SystemError) in try File(appendingTo: path) }

@@ -7,6 +7,7 @@ extension Diagnostics {
 
     mutating func examineRegions(_ state: StoreState, _ reader: StoreReader) {
         let (standing, errors) = (standing(state, reader), StoreLocation(store).sendErrors())
+        let blockage = BlockedPrimary(state, in: store)
         let longest = isDiskFull ? state.queues.max { $0.storedBytes < $1.storedBytes } : nil
         if state.machine.leases.awaitsPrimary, state.wal == nil {
             let action = advice("region clear-resync", "--region REGION", state)
@@ -18,6 +19,7 @@ extension Diagnostics {
             if errors[queue.region] != nil || standing.contains(queue.region) { health.isFailing = true }
             let problems = health.problems
             if state.wal == nil { checkLosses(queue, problems, state) } else { checkDatabase(queue, state) }
+            if let problem = blockage?.problem(of: queue.region) { warn(queue, problem.finding, problem.action) }
             checkLateWrites(queue, state)
             if problems.contains(.paused) { explainPause(queue, state) }
             if problems.contains(.sendsFail), state.superblock.backedUp == nil {

@@ -26,11 +26,15 @@ extension Replication {
             let printer = ListPrinter(format.forList)
             let age = state.lastPassAgeMilliseconds
             var notes = age.map { ["The last complete comparison of the rows ended \(durationText($0)) ago."] } ?? []
+            let blockage = BlockedPrimary(state, in: argument.store)
             for (status, queue) in state.regions {
-                let problem =
+                let stored =
                     state.walProblem(of: queue, in: argument.store)
                     ?? state.rowProblem(of: queue.region, in: argument.store)
-                if let problem { notes.append("\(queue.region): \(problem.finding) \(problem.action)") }
+                let problems = [stored, blockage?.problem(of: queue.region)].compactMap(\.self)
+                notes += problems.map { "\(queue.region): \($0.finding) \($0.action)" }
+                let problem = problems.first
+                let blockedMilliseconds = blockage?.region == queue.region ? blockage?.milliseconds : nil
                 let acknowledged = wal.head.map(queue.acknowledgedIndex)
                 let index = wal.cursors[queue.region]?.position.index ?? (queue.needsResync ? nil : acknowledged)
                 try printer.row(
@@ -40,6 +44,7 @@ extension Replication {
                         Field("head", wal.head?.index), Field(json: "log", wal.id),
                         Field(json: "deployment", wal.deployment), Field(json: "finding", problem?.finding).unlessNull,
                         Field(json: "action", problem?.action).unlessNull,
+                        Field(json: "blockedMs", blockedMilliseconds).unlessNull,
                     ] + state.comparison.fields(of: queue.region) + [Field(json: "lastPassAgeMs", age).unlessNull]
                 )
             }

@@ -183,14 +183,15 @@ package final class Deliveries: Sendable {
         }
     }
 
-    func json(_ queues: [QueueStatistics]) -> JSON {
+    func json(_ queues: [QueueStatistics], registry: ConsumerRegistry?) -> JSON {
         .array(
             all(queues).map { region, failure, failed in
                 let counts = Reason.allCases.map { ($0.rawValue, JSON.unsigned(failed[$0, default: 0])) }
-                return .object([
-                    ("region", .string(region.rawValue)), ("failed", .object(counts)),
-                    ("failure", failure?.json ?? .null),
-                ])
+                let fields: JSONFields = [
+                    "region": region, "failed": JSON.object(counts), "failure": failure?.json ?? JSON.null,
+                    "blockedMs": registry?.blockedMilliseconds(of: region),
+                ]
+                return fields.json
             }
         )
     }

@@ -63,7 +63,8 @@ extension Route {
             ) {
                 api,
                 _ in
-                .json(api.deliveries.json(api.backend.isSending ? try await api.backend.view(.local).queues : []))
+                let queues = api.backend.isSending ? try await api.backend.view(.local).queues : []
+                return .json(api.deliveries.json(queues, registry: api.backend.target?.board))
             },
             .get("/metrics", .read, "Returns the metrics for Prometheus.", nil, returns: .other(type: "text/plain")) {
                 api,
@@ -82,7 +83,7 @@ extension Route {
         ]
 
     private static let delivery: Schema = [
-        "region": .region, "failed": [:],
+        "region": .region, "failed": [:], "blockedMs?": .integer,
         "failure?": ["reason": .text, "message": .text, "first": .count, "last": .count],
     ]
     private static let regionStatus: Schema =

@@ -99,6 +99,8 @@ package struct ClusterStatus: Decodable {
     struct Delivery: Decodable {
         /// The last failed send; nil once the first write of that send has left the queue.
         var failure: Failure?
+        /// For how long this primary has been unable to confirm writes; nil if it is not blocked.
+        var blockedMs: Int64?
     }
 
     struct Failure: Decodable {

@@ -105,6 +105,7 @@ extension NodeAPI {
             var health = Health.Region(status, queue, now: backend.time)
             health.rowDifference = comparison?.diagnosis(of: queue.region)
             if backend.isSending {
+                health.blockedMilliseconds = backend.target?.board.blockedMilliseconds(of: queue.region)
                 let delivery = sends.first { $0.region == queue.region }
                 (health.lacksAddress, health.isFailing) = (
                     delivery == nil, health.isFailing || delivery?.failure != nil

@@ -147,8 +147,8 @@ extension ClusterStatus {
             Problem(.deadLetterSpace, text: $0, next: "holdfast dlq list \(quoted(address)) --region \(region.region)")
         }
         return [
-            silence, ifFound(.awaitsReadmission, readmission), delivery, ifFound(.nearLimit, limit),
-            ifFound(.deadLetters, dead), space, resync, rows(region, address),
+            silence, ifFound(.primaryBlocked, blocked), ifFound(.awaitsReadmission, readmission), delivery,
+            ifFound(.nearLimit, limit), ifFound(.deadLetters, dead), space, resync, rows(region, address),
         ]
         .compactMap(\.self)
     }
@@ -181,6 +181,16 @@ extension ClusterStatus {
                 it cannot be promoted.
                 """,
             advice: "check the region; when it is back: POST /heartbeat\(query)"
+        )
+    }
+
+    private func blocked(_ region: Region, _ address: String) -> Problem? {
+        guard let age = region.delivery?.blockedMs else { return nil }
+        return Problem(
+            .primaryBlocked,
+            text: "The primary \(region.region) has been unable to confirm writes for \(duration(age)).",
+            advice: "unless a migration is running, end the session that holds a lock in its database; see "
+                + "Documentation/Runbook.md#the-primary-is-blocked"
         )
     }
 
@@ -381,6 +391,7 @@ extension ClusterStatus.Region {
             dead, needsResync, isPaused, limitUse
         )
         (health.isFailing, health.lacksAddress) = (delivery?.failure != nil, hasAddress == false)
+        health.blockedMilliseconds = delivery?.blockedMs
         return health
     }
 }

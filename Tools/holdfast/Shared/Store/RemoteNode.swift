@@ -68,6 +68,8 @@ struct RemoteNode: ServiceConnection {
 
     func problems() throws(HoldfastError) -> [JSONFields] { try client.problems() }
 
+    func deliveries() throws(HoldfastError) -> [JSONFields] { try client.deliveries() }
+
     func downloadBackup(to path: String) throws(HoldfastError) { try client.downloadBackup(to: path) }
 
     /// The process that has the store open, as its LOCK file names it.

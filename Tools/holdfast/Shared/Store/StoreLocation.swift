@@ -59,14 +59,25 @@ struct StoreLocation: Sendable {
 
     /// The last delivery error of each region, as reported by the store's service; empty without a service.
     func sendErrors() -> [RegionID: String] {
-        let health = try? connect(within: 500)?.ask(ControlMessage("health"), within: 500)
         var errors: [RegionID: String] = [:]
-        for row in (try? health?.members.required("regions", [JSONFields].self)) ?? [] {
+        for row in regionHealth() {
             if let region = try? row.required("region", RegionID.self) {
                 errors[region] = try? row.optional("lastError")
             }
         }
         return errors
+    }
+
+    /// For how long the primary has been unable to confirm writes; nil if it is not blocked, or no service responds.
+    func blockedMilliseconds(of primary: RegionID) -> Int64? {
+        // Among replicas only the leader knows, and the status of any node includes the leader's deliveries.
+        let rows = isRemote ? (try? RemoteNode(store).deliveries()) ?? [] : regionHealth()
+        return try? rows.first { (try? $0.required("region")) == primary }?.optional("blockedMs")
+    }
+
+    private func regionHealth() -> [JSONFields] {
+        let health = try? connect(within: 500)?.ask(ControlMessage("health"), within: 500)
+        return (try? health?.members.required("regions", [JSONFields].self)) ?? []
     }
 
     /// The store that a replica directory's CURRENT file points to; nil for any other directory.
