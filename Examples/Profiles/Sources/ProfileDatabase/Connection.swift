@@ -21,7 +21,8 @@ public final class Connection: @unchecked Sendable {
     /// Connects to PostgreSQL if `place` is a connection string that begins with `host=`, and opens a file otherwise.
     public init(_ place: String) throws {
         if place.hasPrefix("host=") {
-            postgres = PQconnectdb(place + " options=-cclient_min_messages=error")
+            // Without a lock timeout, one write that waits for a lock would hold up all others indefinitely.
+            postgres = PQconnectdb(place + " options='-c client_min_messages=error -c lock_timeout=2s'")
             guard PQstatus(postgres) == CONNECTION_OK else { throw failure(of: nil) }
         } else {
             guard sqlite3_open(place, &sqlite) == SQLITE_OK else { throw failure }
