@@ -67,7 +67,7 @@ struct RotReach {
         case .overflow(let first, let size):
             // LMDB's page header precedes the value.
             let pages = first...(first + UInt64((16 + size - 1) / pageSize))
-            return (try file.overflow(first, size: size, lastPage: lastPage), [page.number] + pages)
+            return (try file.readOverflowValue(first, size: size, lastPage: lastPage), [page.number] + pages)
         case .tree: throw RotFailure("a table on page \(page.number)")
         }
     }

@@ -27,27 +27,27 @@ extension Journal {
         besideWriter: Bool,
         _ body: (_ number: UInt64, _ mark: UInt32, _ content: [UInt8]) throws -> Void
     ) throws -> JournalEnd {
-        var scan = try whole(directory, id)
+        var scan = try completeScan(of: directory, id: id)
         var last = number
         var recheckedAfter: UInt64?
         while true {
             let next = last &+ 1
-            if let trace = scan.records[next], trace.isWhole, let content = scan.content(next, trace) {
+            if let trace = scan.records[next], trace.isComplete, let content = scan.readContent(next, trace) {
                 try body(next, trace.sector.mark, content)
                 last = next
             } else if besideWriter, recheckedAfter != last, scan.records.keys.contains(where: { $0 > last }) {
                 // The scan is not atomic: it may have missed a record that was being written and found the next one.
                 // Rescan once.
-                scan = try whole(directory, id)
+                scan = try completeScan(of: directory, id: id)
                 recheckedAfter = last
             } else {
-                return end(scan, after: last, neededAfter: number, besideWriter: besideWriter)
+                return classifyEnd(scan, after: last, neededAfter: number, besideWriter: besideWriter)
             }
         }
     }
 
     /// Scans the files, and throws if a part of them cannot be read.
-    private static func whole(_ directory: String, _ id: JournalID) throws(JournalError) -> JournalScan {
+    private static func completeScan(of directory: String, id: JournalID) throws(JournalError) -> JournalScan {
         let scan = JournalScan(directory, id: id)
         if let fault = scan.faults.first { throw fault }
         return scan
@@ -55,7 +55,7 @@ extension Journal {
 
     /// Classifies the end of the journal as clean, torn, damaged or gone, given that the record after `last` is missing
     /// or incomplete.
-    private static func end(
+    private static func classifyEnd(
         _ scan: JournalScan,
         after last: UInt64,
         neededAfter number: UInt64,
@@ -66,7 +66,7 @@ extension Journal {
             guard let damage = scan.damageAtEnd(after: last, neededAfter: number) else { return .clean }
             return besideWriter ? .torn(next) : .damaged(damage)
         }
-        if newest == next, let trace = scan.records[next], !trace.isWhole {
+        if newest == next, let trace = scan.records[next], !trace.isComplete {
             if besideWriter || scan.hasOlderSector(next, trace) { return .torn(next) }
         }
         return besideWriter ? .gone(next) : .damaged(scan.damage(after: last))
@@ -94,14 +94,14 @@ extension Journal {
         }
         var last = number ?? needed.keys.min().map { $0 - 1 } ?? 0
         for (number, trace) in needed.sorted(by: { $0.key < $1.key }) {
-            guard trace.isWhole, let content = scan.content(number, trace) else { continue }
+            guard trace.isComplete, let content = scan.readContent(number, trace) else { continue }
             if number > last &+ 1 { remains.losses.append(.record(scan.damage(after: last))) }
             remains.records.append((number, content))
             last = number
         }
         // Check the end for damage only if no loss is listed yet, since a listed loss may itself be the journal's end.
         if remains.losses.isEmpty, !needed.isEmpty || number != nil,
-            case .damaged(let damage) = end(scan, after: last, neededAfter: number ?? last, besideWriter: false)
+            case .damaged(let damage) = classifyEnd(scan, after: last, neededAfter: number ?? last, besideWriter: false)
         {
             remains.losses.append(.record(damage))
         }
@@ -110,7 +110,7 @@ extension Journal {
 
     /// The identity of the journal in a directory, from its first readable file; nil if there is none.
     private static func findID(in directory: String) -> JournalID? {
-        for index in indexes(in: directory) {
+        for index in fileIndices(in: directory) {
             let path = JournalDirectory.path(index, in: directory)
             guard let file = try? File(regular: path, O_RDONLY | O_NOFOLLOW),
                 let sector = try? file.read(atMost: Sector.size, at: 0),

@@ -8,7 +8,7 @@ private import Platform
 /// is not written again until the record has been freed, and after a crash only the newest record can be torn. Any
 /// other incomplete record that is still needed is damage.
 ///
-/// Start a record with ``begin()``, and add its content with ``add(_:)``. The record is durable when
+/// Start a record with ``beginRecord()``, and add its content with ``add(_:)``. The record is durable when
 /// ``write(mark:usesReserve:staysInFile:)`` returns. After a checkpoint, ``free(through:)`` allows the files of older
 /// records to be reused. One free file is held in reserve for records that only delete data.
 ///
@@ -34,12 +34,11 @@ package struct Journal: ~Copyable, Sendable {
 
     private var disk: any JournalDisk
     /// For each file, the number of its last record; 0 for none.
-    private var lastNumbers: [UInt64] = []
+    private var lastRecordNumbers: [UInt64] = []
     /// The file for the next record, and the offset in it.
-    private var active = 0
+    private var activeFile = 0
     private var offset = Sector.pageSize
-    /// All records up to this number have been freed.
-    private var freed: UInt64
+    private var freedThrough: UInt64
     private var failure: SystemError?
 
     /// Space for one file header page, followed by the record that is being built, in its on-disk form.
@@ -61,13 +60,13 @@ package struct Journal: ~Copyable, Sendable {
     /// - Returns: The journal, without records.
     /// - Throws: ``JournalError/exists(path:)`` where there are files already, and ``JournalError/system(_:)``, also
     ///   for a full disk. No new file is left then.
-    package static func make(
+    package static func create(
         in directory: String,
         first: UInt64,
         limits: Limits = Limits(),
         prefersDirect: Bool = false
     ) throws(JournalError) -> Journal {
-        if let index = indexes(in: directory).first {
+        if let index = fileIndices(in: directory).first {
             throw .exists(path: JournalDirectory.path(index, in: directory))
         }
         do throws(JournalError) {
@@ -92,7 +91,7 @@ package struct Journal: ~Copyable, Sendable {
         self.id = id
         self.limits = limits
         nextNumber = first
-        freed = first - 1
+        freedThrough = first - 1
         buffer = PageBuffer(count: size)
         do throws(SystemError) {
             for _ in 0..<limits.files { try addFile() }
@@ -109,9 +108,9 @@ package struct Journal: ~Copyable, Sendable {
     }
 
     /// Starts a record without content, and discards an open record that was not written.
-    package mutating func begin() { contentSize = 0 }
+    package mutating func beginRecord() { contentSize = 0 }
 
-    /// Adds bytes to the content of the record that ``begin()`` started.
+    /// Adds bytes to the content of the record that ``beginRecord()`` started.
     ///
     /// The bytes are copied once, to their place in the record's stored form.
     /// ``write(mark:usesReserve:staysInFile:)`` throws if the record is too long.
@@ -154,24 +153,24 @@ package struct Journal: ~Copyable, Sendable {
         }
         let size = Sector.recordSize(contentSize: contentSize)
         guard fits(size) || !staysInFile else { throw .full }
-        try findRoom(for: size, usesReserve: usesReserve)
-        seal(contentSize: contentSize, mark: mark)
+        try selectFile(for: size, usesReserve: usesReserve)
+        sealSectors(contentSize: contentSize, mark: mark)
         do throws(SystemError) {
-            try disk.write(buffer.bytes(at: Sector.pageSize, size: size), to: active, at: offset)
-            try disk.sync(active)
+            try disk.write(buffer.bytes(at: Sector.pageSize, size: size), to: activeFile, at: offset)
+            try disk.sync(activeFile)
         } catch {
             failure = error
             throw .failed(error)
         }
         self.contentSize = nil
         offset += size
-        lastNumbers[active] = nextNumber
+        lastRecordNumbers[activeFile] = nextNumber
         nextNumber += 1
         return nextNumber - 1
     }
 
     /// Writes the header and checksum of each sector of the buffered record, and pads its last page with zeros.
-    private mutating func seal(contentSize: Int, mark: UInt32) {
+    private mutating func sealSectors(contentSize: Int, mark: UInt32) {
         let count = Sector.count(contentSize: contentSize)
         let end =
             Sector.pageSize + (count - 1) * Sector.size + Sector.headerSize
@@ -182,9 +181,9 @@ package struct Journal: ~Copyable, Sendable {
             index: 0,
             contentSize: contentSize,
             mark: mark,
-            files: lastNumbers.count
+            files: lastRecordNumbers.count
         )
-        var place = Place(id: id, file: active, offset: offset)
+        var place = Place(id: id, file: activeFile, offset: offset)
         for index in 0..<count {
             sector.index = index
             sector.seal(&buffer, at: Sector.pageSize + index * Sector.size, place)
@@ -202,7 +201,7 @@ package struct Journal: ~Copyable, Sendable {
     /// Whether a record of `size` bytes on disk can be written; unless `usesReserve` is true, one file must stay free.
     private func hasRoom(for size: Int, usesReserve: Bool) -> Bool {
         let fits = fits(size)
-        return countFree(besides: fits ? active : nil) >= (fits ? 0 : 1) + (usesReserve ? 0 : 1)
+        return freeFileCount(besides: fits ? activeFile : nil) >= (fits ? 0 : 1) + (usesReserve ? 0 : 1)
     }
 
     /// Whether the active file has room for `size` more bytes.
@@ -212,25 +211,27 @@ package struct Journal: ~Copyable, Sendable {
     package var hasLostFile: Bool { disk.hasLostFile }
 
     /// Whether a file other than the active one has unfreed records, which means that a checkpoint is due.
-    package var hasFullFile: Bool { lastNumbers.indices.contains { $0 != active && !isFree($0) } }
+    package var hasFullFile: Bool { lastRecordNumbers.indices.contains { $0 != activeFile && !isFree($0) } }
 
-    private func isFree(_ file: Int) -> Bool { lastNumbers[file] <= freed }
+    private func isFree(_ file: Int) -> Bool { lastRecordNumbers[file] <= freedThrough }
 
-    private func countFree(besides file: Int?) -> Int { lastNumbers.indices.count { $0 != file && isFree($0) } }
+    private func freeFileCount(besides file: Int?) -> Int {
+        lastRecordNumbers.indices.count { $0 != file && isFree($0) }
+    }
 
     /// Frees the records up to `number`, so that files that contain only such records can be reused.
     ///
     /// Call this only after the records are durable in the data file.
     package mutating func free(through number: UInt64) {
         precondition(number < nextNumber, "record \(number) is to be freed, and the next one is \(nextNumber)")
-        freed = max(freed, number)
+        freedThrough = max(freedThrough, number)
     }
 
     /// Finds room for a record of `size` bytes, and changes to the next free file if necessary.
-    private mutating func findRoom(for size: Int, usesReserve: Bool) throws(JournalError) {
+    private mutating func selectFile(for size: Int, usesReserve: Bool) throws(JournalError) {
         guard hasRoom(for: size, usesReserve: usesReserve) else { throw .full }
-        guard !fits(size), let next = lastNumbers.indices.first(where: { isFree($0) }) else { return }
-        active = next
+        guard !fits(size), let next = lastRecordNumbers.indices.first(where: { isFree($0) }) else { return }
+        activeFile = next
         offset = Sector.pageSize
     }
 
@@ -238,13 +239,13 @@ package struct Journal: ~Copyable, Sendable {
         let header = FileHeader(id: id, fileSize: limits.fileSizeBytes).encoded
         buffer.clear(at: 0, size: Sector.pageSize)
         buffer.copy(header.span, to: Sector.headerSize)
-        let index = lastNumbers.count
+        let index = lastRecordNumbers.count
         Sector(number: 0, index: 0, contentSize: header.count, mark: 0, files: index + 1)
             .seal(&buffer, at: 0, Place(id: id, file: index, offset: 0))
         var disk = disk
         try disk.makeFile(index, header: buffer.bytes(at: 0, size: Sector.pageSize), size: limits.fileSizeBytes)
         self.disk = disk
-        lastNumbers.append(0)
+        lastRecordNumbers.append(0)
     }
 
     /// Removes all files of a journal, and returns when they are gone from the disk.
@@ -253,10 +254,12 @@ package struct Journal: ~Copyable, Sendable {
     /// lists the directory, which an open store interprets as the start of an external copy.
     package static func removeFiles(in directory: String) throws(JournalError) {
         // There are usually no files, and listing the directory once is faster than probing each name.
-        if let names = try? FileSystem.names(in: directory), !names.contains(where: JournalDirectory.isOwn) { return }
+        if let names = try? FileSystem.names(in: directory), !names.contains(where: JournalDirectory.isJournalFile) {
+            return
+        }
         try system { () throws(SystemError) in
-            let paths = indexes(in: directory).map { JournalDirectory.path($0, in: directory) }
-            let all = paths + [JournalDirectory.newPath(in: directory)].filter(FileSystem.exists)
+            let paths = fileIndices(in: directory).map { JournalDirectory.path($0, in: directory) }
+            let all = paths + [JournalDirectory.temporaryPath(in: directory)].filter(FileSystem.exists)
             for path in all { try FileSystem.remove(path) }
             if !all.isEmpty { try FileSystem.syncDirectory(directory) }
         }
@@ -269,7 +272,7 @@ package struct Journal: ~Copyable, Sendable {
     ///
     /// This probes each possible name instead of listing the directory, because an open store interprets a listing as
     /// the start of a copy.
-    static func indexes(in directory: String) -> [Int] {
+    static func fileIndices(in directory: String) -> [Int] {
         (0..<filesMax).filter { FileSystem.exists(JournalDirectory.path($0, in: directory)) }
     }
 }

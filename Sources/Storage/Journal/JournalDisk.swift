@@ -36,24 +36,24 @@ struct JournalDirectory: JournalDisk {
 
     private static let prefix = "journal."
 
-    static func isOwn(_ name: String) -> Bool { name.hasPrefix(prefix) }
+    static func isJournalFile(_ name: String) -> Bool { name.hasPrefix(prefix) }
 
     /// The path of a file during its creation.
-    static func newPath(in directory: String) -> String { "\(directory)/\(prefix)new" }
+    static func temporaryPath(in directory: String) -> String { "\(directory)/\(prefix)new" }
 
     // MARK: Writing
 
     mutating func makeFile(_ index: Int, header: Span<UInt8>, size: Int) throws(SystemError) {
         precondition(index == files.count, "file \(index) of a journal with \(files.count)")
         // Rename the file last, so that a file with its final name is always complete.
-        let new = Self.newPath(in: path)
+        let new = Self.temporaryPath(in: path)
         if FileSystem.exists(new) { try FileSystem.remove(new) }
         // The journal belongs to the data file, so it gets the same owner, group and permissions.
         let file = try File.make(new, O_RDWR, beside: "\(path)/data.mdb")
         var name = new
         do throws(SystemError) {
-            try Self.fill(file, size: size)
-            let direct = prefersDirect ? try Self.direct(new, proving: header) : nil
+            try Self.zeroFill(file, size: size)
+            let direct = prefersDirect ? try Self.openDirect(new, testingWith: header) : nil
             if direct == nil { try file.write(header, at: 0) }
             try file.sync()
             let final = Self.path(index, in: path)
@@ -69,7 +69,7 @@ struct JournalDirectory: JournalDisk {
     }
 
     /// Writes zeros to the whole file, so that later writes change no metadata and their syncs are short.
-    private static func fill(_ file: File, size: Int) throws(SystemError) {
+    private static func zeroFill(_ file: File, size: Int) throws(SystemError) {
         do throws(SystemError) {
             try file.allocate(from: 0, to: Int64(size))
         } catch {
@@ -85,7 +85,7 @@ struct JournalDirectory: JournalDisk {
 
     /// Opens the file for direct writes, and tests it by writing the header; returns nil if the file system does not
     /// support them.
-    private static func direct(_ path: String, proving header: Span<UInt8>) throws(SystemError) -> File? {
+    private static func openDirect(_ path: String, testingWith header: Span<UInt8>) throws(SystemError) -> File? {
         do throws(SystemError) {
             let file = try File(path, O_WRONLY | O_DSYNC | O_NOFOLLOW | File.direct)
             try file.write(header, at: 0)

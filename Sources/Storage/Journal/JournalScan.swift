@@ -5,16 +5,15 @@ private import Platform
 /// The result of scanning the files of a journal once.
 struct JournalScan {
     /// The location and header of one record, and how many of its sectors the scan has found intact.
-    struct Trace {
+    struct ScannedRecord {
         var file: Int
         /// The record's offset in the file.
         var start: Int
         var sector: Sector
-        /// The number of valid sectors.
-        var found = 0
+        var validSectors = 0
 
         var sectors: Int { Sector.count(contentSize: sector.contentSize) }
-        var isWhole: Bool { found == sectors }
+        var isComplete: Bool { validSectors == sectors }
         /// The file offset just after this record's last page, where the next record can start.
         var end: Int { start + Sector.recordSize(contentSize: sector.contentSize) }
     }
@@ -23,12 +22,12 @@ struct JournalScan {
     /// The files by index; nil for those that cannot be opened.
     private var files: [File?] = []
     /// The indices of the files whose header page is valid.
-    private var sound: Set<Int> = []
+    private var filesWithValidHeader: Set<Int> = []
     private var fileSize = 0
     /// All records by number, including those that are not needed any more.
-    private(set) var records: [UInt64: Trace] = [:]
+    private(set) var records: [UInt64: ScannedRecord] = [:]
     /// The number of files that the journal should have: the highest file count in any record's sector header.
-    private var filesKnown = 1
+    private var expectedFileCount = 1
     /// The files, and the parts of files, that cannot be read.
     private(set) var faults: [JournalError] = []
 
@@ -40,10 +39,10 @@ struct JournalScan {
     init(_ directory: String, id: JournalID) {
         self.id = id
         self.directory = directory
-        let found = (Journal.indexes(in: directory).last ?? 0) + 1
-        while files.count < max(found, min(filesKnown, Journal.filesMax)) { scan(files.count) }
+        let found = (Journal.fileIndices(in: directory).last ?? 0) + 1
+        while files.count < max(found, min(expectedFileCount, Journal.filesMax)) { scanFile(files.count) }
         let sizes = files.map { (try? $0?.size()).map { Int($0) } }
-        if sound.isEmpty { fileSize = sizes.compactMap(\.self).max() ?? 0 }
+        if filesWithValidHeader.isEmpty { fileSize = sizes.compactMap(\.self).max() ?? 0 }
         for (index, size) in sizes.enumerated() {
             guard let size, size != fileSize else { continue }
             faults.append(.wrongSize(path: path(index), size: size, expected: fileSize))
@@ -52,8 +51,7 @@ struct JournalScan {
 
     private func path(_ index: Int) -> String { JournalDirectory.path(index, in: directory) }
 
-    /// Scans one file.
-    private mutating func scan(_ index: Int) {
+    private mutating func scanFile(_ index: Int) {
         do throws(JournalError) {
             let file = try Self.open(path(index))
             files.append(file)
@@ -85,7 +83,7 @@ struct JournalScan {
             throw .newer(path: file.path, version: header.version)
         }
         guard header.id == id else { throw .foreign(path: file.path, id: header.id) }
-        sound.insert(index)
+        filesWithValidHeader.insert(index)
         fileSize = header.fileSize
     }
 
@@ -101,7 +99,7 @@ struct JournalScan {
                     // Retry this chunk page by page, so that a bad sector makes only its own page unreadable.
                     pieceSize = Sector.pageSize
                 } else {
-                    note(error, file.path, offset..<(offset + Sector.pageSize))
+                    recordReadError(error, path: file.path, bytes: offset..<(offset + Sector.pageSize))
                     offset += Sector.pageSize
                 }
                 continue
@@ -111,7 +109,9 @@ struct JournalScan {
                 let sector = bytes.span.extracting(start..<start + Sector.size)
                 // Skip sectors with record number 0, which are either unused and all zeros, or the file's header.
                 guard sector.bigEndian(at: 8) != 0 else { continue }
-                if let sector = self.sector(sector, index, offset + start) { add(sector, index, offset + start) }
+                if let sector = self.decodeSector(sector, file: index, offset: offset + start) {
+                    add(sector, file: index, offset: offset + start)
+                }
             }
             offset += bytes.count
             if offset.isMultiple(of: 1 << 18) { pieceSize = 1 << 18 }
@@ -119,7 +119,7 @@ struct JournalScan {
     }
 
     /// Records a byte range that cannot be read, and merges it with the previous fault if the two are adjacent.
-    private mutating func note(_ error: SystemError, _ path: String, _ bytes: Range<Int>) {
+    private mutating func recordReadError(_ error: SystemError, path: String, bytes: Range<Int>) {
         if case .unreadable(path, let before, let first)? = faults.last, before.upperBound == bytes.lowerBound {
             faults[faults.count - 1] = .unreadable(path: path, bytes: before.lowerBound..<bytes.upperBound, first)
         } else {
@@ -127,26 +127,27 @@ struct JournalScan {
         }
     }
 
-    private func sector(_ bytes: Span<UInt8>, _ file: Int, _ offset: Int) -> Sector? {
+    private func decodeSector(_ bytes: Span<UInt8>, file: Int, offset: Int) -> Sector? {
         Sector(bytes, Place(id: id, file: file, offset: offset))
     }
 
-    private mutating func add(_ sector: Sector, _ file: Int, _ offset: Int) {
-        var trace = records[sector.number] ?? Trace(file: file, start: sector.recordStart(offset), sector: sector)
+    private mutating func add(_ sector: Sector, file: Int, offset: Int) {
+        var trace =
+            records[sector.number] ?? ScannedRecord(file: file, start: sector.recordStart(offset), sector: sector)
         // Ignore a sector that disagrees with the record's other sectors about its location or size, or that puts the
         // record outside the file. The journal cannot have written it.
         guard trace.file == file, trace.start == sector.recordStart(offset), trace.start >= Sector.pageSize,
             fileSize == 0 || trace.end <= fileSize, trace.sector.contentSize == sector.contentSize
         else { return }
-        trace.found += 1
+        trace.validSectors += 1
         records[sector.number] = trace
-        filesKnown = max(filesKnown, sector.files)
+        expectedFileCount = max(expectedFileCount, sector.files)
     }
 
     // MARK: Reading again
 
     /// Reads the content of a complete record; returns nil if it has changed since the scan.
-    func content(_ number: UInt64, _ trace: Trace) -> [UInt8]? {
+    func readContent(_ number: UInt64, _ trace: ScannedRecord) -> [UInt8]? {
         let bytes = bytes(trace.file, at: trace.start, count: trace.sectors * Sector.size)
         guard bytes.count == trace.sectors * Sector.size else { return nil }
         var content: [UInt8] = []
@@ -154,10 +155,10 @@ struct JournalScan {
         for index in 0..<trace.sectors {
             let start = index * Sector.size
             guard
-                let sector = sector(
+                let sector = decodeSector(
                     bytes.span.extracting(start..<start + Sector.size),
-                    trace.file,
-                    trace.start + start
+                    file: trace.file,
+                    offset: trace.start + start
                 ),
                 sector.number == number, sector.index == index, sector.contentSize == trace.sector.contentSize
             else { return nil }
@@ -170,9 +171,9 @@ struct JournalScan {
     }
 
     /// Whether a sector of the record still has its previous content, which identifies a torn write.
-    func hasOlderSector(_ number: UInt64, _ trace: Trace) -> Bool {
+    func hasOlderSector(_ number: UInt64, _ trace: ScannedRecord) -> Bool {
         for index in 0..<trace.sectors {
-            switch state(trace.file, trace.start + index * Sector.size) {
+            switch sectorState(file: trace.file, offset: trace.start + index * Sector.size) {
             case .empty: return true
             case .valid(let found): if found != number { return true }
             case .damaged: break
@@ -186,15 +187,15 @@ struct JournalScan {
         case valid(UInt64)
     }
 
-    private func state(_ file: Int, _ offset: Int) -> SectorState {
+    private func sectorState(file: Int, offset: Int) -> SectorState {
         let bytes = bytes(file, at: offset, count: Sector.size)
         guard bytes.count == Sector.size else { return .damaged }
         if bytes.allSatisfy({ $0 == 0 }) { return .empty }
-        return sector(bytes.span, file, offset).map { .valid($0.number) } ?? .damaged
+        return decodeSector(bytes.span, file: file, offset: offset).map { .valid($0.number) } ?? .damaged
     }
 
-    private func isDamaged(_ file: Int, _ offset: Int) -> Bool {
-        if case .damaged = state(file, offset) { return true }
+    private func isDamaged(file: Int, offset: Int) -> Bool {
+        if case .damaged = sectorState(file: file, offset: offset) { return true }
         return false
     }
 
@@ -208,13 +209,13 @@ struct JournalScan {
     /// Locates the damaged record after `number`, whose existence is proved by one of its sectors or by a later record.
     func damage(after number: UInt64) -> JournalDamage {
         let missing = number &+ 1
-        let next = records.filter { $0.key > missing && $0.value.isWhole }.min { $0.key < $1.key }
+        let next = records.filter { $0.key > missing && $0.value.isComplete }.min { $0.key < $1.key }
         var place = (file: next?.value.file ?? 0, offset: Sector.pageSize)
         if let trace = records[missing] {
             place = (trace.file, trace.start)
         } else if let before = records[number], before.end < fileSize {
             // The missing record either followed its predecessor directly, or began the next record's file.
-            if isDamaged(before.file, before.end) { place = (before.file, before.end) }
+            if isDamaged(file: before.file, offset: before.end) { place = (before.file, before.end) }
         }
         return JournalDamage(number: missing, path: path(place.file), offset: place.offset, next: next?.key)
     }
@@ -230,10 +231,10 @@ struct JournalScan {
         }
         let needed = Set(records.filter { $0.key > number }.map(\.value.file))
         for file in files.indices where !needed.contains(file) {
-            places += sound.contains(file) ? [(file, Sector.pageSize)] : [(file, 0)]
+            places += filesWithValidHeader.contains(file) ? [(file, Sector.pageSize)] : [(file, 0)]
         }
         for place in places {
-            if place.offset > 0, !isDamaged(place.file, place.offset) { continue }
+            if place.offset > 0, !isDamaged(file: place.file, offset: place.offset) { continue }
             return JournalDamage(number: last &+ 1, path: path(place.file), offset: place.offset)
         }
         return nil

@@ -16,7 +16,7 @@ extension PageFile {
         guard let first = try? meta(0), let second = try? meta(1) else { return nil }
         let end = try pages()
         let lists = try Lists(self, below: end)
-        guard let (transaction, free) = lists.freeList(below: end),
+        guard let (transaction, free) = lists.newestFreeList(below: end),
             transaction == max(first.transaction, second.transaction),
             let freeTree = lists.tree(over: free.leaves.map(\.page), flags: PageWalk.byNumber, not: free.pages),
             let main = lists.tree(over: lists.tables.filter { !free.pages.contains($0) }, flags: 0, not: free.pages)
@@ -62,7 +62,7 @@ extension PageFile {
                         branches.append((number, (0..<page.count).map { page.child($0) }))
                     } else if (0..<page.count).allSatisfy({ if case .tree = page.value($0) { true } else { false } }) {
                         tables.append(number)
-                    } else if let leaf = try Self.freeLeaf(page, file, below: end) {
+                    } else if let leaf = try Self.decodeFreeListLeaf(page, file, below: end) {
                         freed += UInt64(leaf.freed.count)
                         freeLeaves.append(leaf)
                     }
@@ -80,7 +80,9 @@ extension PageFile {
         }
 
         /// Decodes a leaf page of the free list; returns nil or throws for other leaf pages.
-        private static func freeLeaf(_ page: Page, _ file: PageFile, below end: UInt64) throws(PageError) -> FreeLeaf? {
+        private static func decodeFreeListLeaf(_ page: Page, _ file: PageFile, below end: UInt64) throws(PageError)
+            -> FreeLeaf?
+        {
             var (newest, freed): (UInt64, [UInt64]) = (0, [])
             for node in 0..<page.count {
                 guard freed.count < end else { return nil }
@@ -88,7 +90,7 @@ extension PageFile {
                 guard key.count == 8, key.span.little64(at: 0) > newest else { return nil }
                 newest = key.span.little64(at: 0)
                 let row = try file.value(page.value(node), on: page, lastPage: end - 1)
-                freed += try PageSnapshot.identifiers(row, page: page.number)
+                freed += try PageSnapshot.decodeFreeListRow(row, page: page.number)
             }
             return freed.allSatisfy { $0 >= 2 && $0 < end }
                 ? FreeLeaf(page: page.number, newest: newest, freed: freed) : nil
@@ -98,7 +100,7 @@ extension PageFile {
         ///
         /// Leaves are visited from newest to oldest. An obsolete leaf was freed by a later commit and is listed in a
         /// newer leaf, so it is already known to be free when the loop reaches it, and is skipped.
-        func freeList(below end: UInt64) -> (transaction: UInt64, (leaves: [FreeLeaf], pages: PageSet))? {
+        func newestFreeList(below end: UInt64) -> (transaction: UInt64, (leaves: [FreeLeaf], pages: PageSet))? {
             var (leaves, pages): ([FreeLeaf], PageSet) = ([], PageSet(below: end))
             for leaf in freeLeaves.sorted(by: { $0.newest > $1.newest }) where !pages.contains(leaf.page) {
                 for page in leaf.freed { _ = pages.insert(page) }

@@ -77,7 +77,7 @@ package struct Page: Sendable {
             }
             guard end <= span.count else { throw refuse("node \(index) ends outside the page") }
         }
-        guard Self.isFilled(span, from: upper, by: count, isLeaf: isLeaf) else {
+        guard Self.nodesFillPage(span, from: upper, by: count, isLeaf: isLeaf) else {
             throw refuse("its \(count) nodes do not fill the page from \(upper) to the end")
         }
     }
@@ -87,7 +87,7 @@ package struct Page: Sendable {
     /// LMDB compacts a page when it removes a node, so a valid page has no space between its nodes. This is the only
     /// check that detects a node without a pointer, a node with two pointers, or a wrong length. The caller must have
     /// checked that all nodes are within the page.
-    private static func isFilled(_ span: Span<UInt8>, from upper: Int, by count: Int, isLeaf: Bool) -> Bool {
+    private static func nodesFillPage(_ span: Span<UInt8>, from upper: Int, by count: Int, isLeaf: Bool) -> Bool {
         // A bitmap with one bit for each even offset of the page; a bit is set if a node pointer refers to that offset.
         var named = [UInt64](repeating: 0, count: span.count / 128 + 1)
         for index in 0..<count {
@@ -116,13 +116,13 @@ package struct Page: Sendable {
     private static let big: UInt16 = 1
     private static let table: UInt16 = 2
 
-    private func node(_ index: Int) -> Int {
+    private func nodeOffset(_ index: Int) -> Int {
         precondition(index >= 0 && index < count, "node \(index) of \(count)")
         return Int(bytes.span.little16(at: Self.headerSize + 2 * index))
     }
 
     private func keyRange(_ index: Int) -> Range<Int> {
-        let start = node(index) + Self.nodeHeaderSize
+        let start = nodeOffset(index) + Self.nodeHeaderSize
         return start..<(start + Int(bytes.span.little16(at: start - 2)))
     }
 
@@ -134,14 +134,14 @@ package struct Page: Sendable {
 
     /// Returns the number of the child page to which the node at `index` of a branch page refers.
     package func child(_ index: Int) -> UInt64 {
-        let node = node(index)
+        let node = nodeOffset(index)
         let span = bytes.span
         return UInt64(span.little32(at: node)) | UInt64(span.little16(at: node + 4)) << 32
     }
 
     /// Returns the location of the value of the node at `index` of a leaf page.
     package func value(_ index: Int) -> Value {
-        let node = node(index)
+        let node = nodeOffset(index)
         let start = keyRange(index).upperBound
         let span = bytes.span
         let size = Int(span.little32(at: node))
@@ -183,7 +183,7 @@ package struct Page: Sendable {
     /// is none.
     func misplacement(of node: Int, in bounds: Bounds, isByNumber: Bool) -> Misplacement? {
         let key = keyRange(node)
-        guard node == firstKey || isBelow(keyRange(node - 1), key, isByNumber) else { return .unordered }
+        guard node == firstKey || precedes(keyRange(node - 1), key, isByNumber) else { return .unordered }
         // In ascending order, it is enough to check the first and the last key against the bounds.
         if node == firstKey, let lower = bounds.lower {
             let key = Array(bytes[key])
@@ -191,11 +191,11 @@ package struct Page: Sendable {
             // subtree to its left holds at least one smaller key that is itself at or above the bound.
             let isAbove =
                 isLeaf
-                ? !Self.isBelow(key, lower, isByNumber: isByNumber) : Self.isBelow(lower, key, isByNumber: isByNumber)
+                ? !Self.precedes(key, lower, isByNumber: isByNumber) : Self.precedes(lower, key, isByNumber: isByNumber)
             guard isAbove else { return .astray }
         }
         guard node == count - 1, let upper = bounds.upper else { return nil }
-        return Self.isBelow(Array(bytes[key]), upper, isByNumber: isByNumber) ? nil : .astray
+        return Self.precedes(Array(bytes[key]), upper, isByNumber: isByNumber) ? nil : .astray
     }
 
     /// The range of keys that the parent pages allow in a page: `lower` is inclusive, and `upper` is exclusive.
@@ -229,7 +229,7 @@ package struct Page: Sendable {
         return node < count && self.key(node) == key ? node : node - 1
     }
 
-    private func isBelow(_ first: Range<Int>, _ second: Range<Int>, _ isByNumber: Bool) -> Bool {
+    private func precedes(_ first: Range<Int>, _ second: Range<Int>, _ isByNumber: Bool) -> Bool {
         guard isByNumber, first.count == 8, second.count == 8 else {
             return bytes[first].lexicographicallyPrecedes(bytes[second])
         }
@@ -237,7 +237,7 @@ package struct Page: Sendable {
     }
 
     /// Whether `first` sorts before `second`, either bytewise or, as in the free list, as native integers.
-    static func isBelow(_ first: [UInt8], _ second: [UInt8], isByNumber: Bool) -> Bool {
+    static func precedes(_ first: [UInt8], _ second: [UInt8], isByNumber: Bool) -> Bool {
         guard isByNumber, first.count == 8, second.count == 8 else { return first.lexicographicallyPrecedes(second) }
         return first.span.little64(at: 0) < second.span.little64(at: 0)
     }

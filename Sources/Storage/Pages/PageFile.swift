@@ -121,7 +121,7 @@ package final class PageFile: Sendable {
     /// Throws if the file is shorter than its meta page requires.
     ///
     /// Read the meta page first, because a writer extends the file before it writes the meta page.
-    package func checkPages(of meta: Meta) throws(PageError) {
+    package func checkFileLength(for meta: Meta) throws(PageError) {
         let count = try pages()
         guard count > meta.lastPage else {
             throw PageError("the file has \(count) pages of \(pageSize) bytes, but should have \(meta.lastPage + 1)")
@@ -144,7 +144,7 @@ package final class PageFile: Sendable {
     }
 
     /// Reads the number of nodes from the header of the leaf page `number`; throws for other pages.
-    func leafCount(_ number: UInt64) throws(PageError) -> UInt64 {
+    func nodeCount(ofLeaf number: UInt64) throws(PageError) -> UInt64 {
         let header = try header(of: number)
         guard header.number == number, header.flags == PageKind.leaf.rawValue else {
             throw PageError("its header has page number \(header.number) and flags \(header.flags)", page: number)
@@ -165,7 +165,7 @@ package final class PageFile: Sendable {
     func value(_ value: Page.Value, on page: Page, lastPage: UInt64) throws(PageError) -> [UInt8] {
         switch value {
         case .inline(let range): return page.bytes(range)
-        case .overflow(let first, let size): return try overflow(first, size: size, lastPage: lastPage)
+        case .overflow(let first, let size): return try readOverflowValue(first, size: size, lastPage: lastPage)
         case .tree: throw PageError("a row holds a table record, not a value", page: page.number)
         }
     }
@@ -176,7 +176,7 @@ package final class PageFile: Sendable {
     /// value in place.
     ///
     /// `lastPage`: The last page of the file.
-    package func overflow(_ number: UInt64, size: Int, lastPage: UInt64) throws(PageError) -> [UInt8] {
+    package func readOverflowValue(_ number: UInt64, size: Int, lastPage: UInt64) throws(PageError) -> [UInt8] {
         let pages = Self.overflowPages(size, pageSize: pageSize)
         guard number >= 2, number <= lastPage, UInt64(pages) <= lastPage - number + 1 else {
             throw PageError("a value of \(size) bytes that starts here extends outside the file", page: number)
@@ -189,12 +189,19 @@ package final class PageFile: Sendable {
         guard header.little64(at: 0) == number, header.little16(at: 10) == PageKind.overflow.rawValue else {
             throw PageError("it is not the first page of a large value", page: number)
         }
-        try Self.checkPages(UInt64(header.little32(at: 12)), of: number, needed: UInt64(pages), lastPage: lastPage)
+        try Self.checkOverflowPageCount(
+            UInt64(header.little32(at: 12)),
+            of: number,
+            needed: UInt64(pages),
+            lastPage: lastPage
+        )
         return Array(bytes[Page.headerSize..<(Page.headerSize + size)])
     }
 
     /// Throws if an overflow page count is too small for its value, or extends beyond the end of the file.
-    static func checkPages(_ pages: UInt64, of number: UInt64, needed: UInt64, lastPage: UInt64) throws(PageError) {
+    static func checkOverflowPageCount(_ pages: UInt64, of number: UInt64, needed: UInt64, lastPage: UInt64)
+        throws(PageError)
+    {
         guard pages >= needed, pages <= lastPage - number + 1 else {
             throw PageError("it claims \(pages) pages for a value that needs \(needed)", page: number)
         }
@@ -219,7 +226,7 @@ package struct PageSnapshot: Sendable {
 
     /// Reads the list of tables of the commit in `meta`; throws if the file is too short for it.
     package init(_ file: PageFile, _ meta: Meta) throws(PageError) {
-        try file.checkPages(of: meta)
+        try file.checkFileLength(for: meta)
         self.file = file
         self.meta = meta
         var tables: [(name: [UInt8], tree: TreeRecord)] = []
@@ -282,7 +289,7 @@ package struct PageSnapshot: Sendable {
         var pages: [UInt64] = []
         var cursor = try PageCursor(file, meta.free, lastPage: meta.lastPage, isByNumber: true)
         while try cursor.next() {
-            pages += try Self.identifiers(try cursor.value(), page: cursor.page)
+            pages += try Self.decodeFreeListRow(try cursor.value(), page: cursor.page)
         }
         return pages
     }
@@ -290,7 +297,7 @@ package struct PageSnapshot: Sendable {
     /// Decodes a row of the free list, which is a count followed by that many page numbers.
     ///
     /// A row can have unused space at its end, because LMDB reserves its length before it knows the count.
-    static func identifiers(_ row: [UInt8], page: UInt64?) throws(PageError) -> [UInt64] {
+    static func decodeFreeListRow(_ row: [UInt8], page: UInt64?) throws(PageError) -> [UInt64] {
         let words = row.count / 8
         let span = row.span
         guard row.count % 8 == 0, words >= 1, span.little64(at: 0) <= UInt64(words - 1) else {

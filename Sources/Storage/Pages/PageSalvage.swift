@@ -57,7 +57,7 @@ extension PageFile {
         guard page.count == pageSize, page.little64(at: 0) == number,
             page.little16(at: 10) == PageKind.leaf.rawValue
         else { return }
-        for node in nodes(ofLeaf: page) {
+        for node in nodeOffsets(ofLeaf: page) {
             let size = Int(page.little32(at: node))
             let flags = page.little16(at: node + 4)
             let start = node + 8 + Int(page.little16(at: node + 6))
@@ -67,7 +67,7 @@ extension PageFile {
             if flags == 0, size <= pageSize - start {
                 body(SalvagedPair(key: key, value: Array(bytes[start..<(start + size)])))
             } else if flags == 1, size <= valueMax, start + 8 <= pageSize,
-                let value = try largeValue(page.little64(at: start), size)
+                let value = try overflowValue(at: page.little64(at: start), size: size)
             {
                 body(SalvagedPair(key: key, value: value))
             }
@@ -83,7 +83,7 @@ extension PageFile {
         guard header.number == number, header.flags == PageKind.overflow.rawValue,
             (1...PageFile.overflowPages(valueMax, pageSize: pageSize)).contains(Int(header.pages))
         else { return nil }
-        return try largeValue(number, Int(header.pages) * pageSize - Page.headerSize)
+        return try overflowValue(at: number, size: Int(header.pages) * pageSize - Page.headerSize)
     }
 
     /// Returns the offsets of a leaf page's nodes.
@@ -92,7 +92,7 @@ extension PageFile {
     /// be enumerated by their lengths. That result is used if it ends exactly at the end of the page, and agrees with
     /// either the header's count or the pointer array. It finds every node even if the count is too small. Otherwise
     /// only the pointer array is used, because the rest of the page may hold stale data.
-    private func nodes(ofLeaf page: Span<UInt8>) -> [Int] {
+    private func nodeOffsets(ofLeaf page: Span<UInt8>) -> [Int] {
         let count = max(0, min(Int(page.little16(at: 12)), pageSize) - Page.headerSize) / 2
         func named(_ count: Int) -> [Int] { (0..<count).map { Int(page.little16(at: Page.headerSize + 2 * $0)) } }
         var (filling, next) = ([Int](), Int(page.little16(at: 14)))
@@ -105,7 +105,7 @@ extension PageFile {
         return named(count).filter { $0 >= Page.headerSize + 2 * count && $0 + Page.nodeHeaderSize <= pageSize }
     }
 
-    private func largeValue(_ first: UInt64, _ size: Int) throws(PageError) -> [UInt8]? {
+    private func overflowValue(at first: UInt64, size: Int) throws(PageError) -> [UInt8]? {
         let count = PageFile.overflowPages(size, pageSize: pageSize)
         let end = try pages()
         guard first >= 2, first < end, UInt64(count) <= end - first else { return nil }

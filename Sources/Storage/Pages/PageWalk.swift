@@ -80,21 +80,21 @@ package struct PageWalk: Sendable {
         _ = reached.insert(0)
         _ = reached.insert(1)
         if end <= meta.lastPage {
-            note("short", "the file ends before page \(end), but pages up to \(meta.lastPage) are in use", page: end)
+            report("short", "the file ends before page \(end), but pages up to \(meta.lastPage) are in use", page: end)
         }
         try walkFreeList()
         let tables = try walkTables()
-        compare(tables.map(\.1))
+        checkForTornMeta(tables.map(\.1))
         listed = reached
         entries = tables.reduce(0) { $0 &+ $1.1.entries }
         for (name, tree) in tables { try walk(name, tree) { _, _ in } }
         if depth >= .trees { findLeaks() }
     }
 
-    private mutating func note(
+    private mutating func report(
         _ code: String,
         _ what: String,
-        _ table: String = "",
+        table: String = "",
         page: UInt64? = nil,
         isWarning: Bool = false
     ) {
@@ -104,22 +104,27 @@ package struct PageWalk: Sendable {
     }
 
     /// Reports a misplaced key, which LMDB's search would not find.
-    private mutating func note(_ found: Page.Misplacement?, _ node: Int, _ table: String, _ page: Page) {
+    private mutating func reportMisplacedKey(_ found: Page.Misplacement?, node: Int, table: String, page: Page) {
         guard let found else { return }
-        note(page.isLeaf && found == .unordered ? "order" : "astray", found.text(node), table, page: page.number)
+        report(
+            page.isLeaf && found == .unordered ? "order" : "astray",
+            found.text(node),
+            table: table,
+            page: page.number
+        )
     }
 
     /// Marks a page as used; reports a finding and returns false if it is out of range or already marked.
-    private mutating func use(_ page: UInt64, _ table: String) -> Bool {
+    private mutating func markUsed(_ page: UInt64, by table: String) -> Bool {
         guard page >= 2, page < reached.end else {
-            note("page", "a tree refers to it, but the file does not have it", table, page: page)
+            report("page", "a tree refers to it, but the file does not have it", table: table, page: page)
             return false
         }
         guard reached.insert(page) else {
-            note("shared", "it is used twice", table, page: page)
+            report("shared", "it is used twice", table: table, page: page)
             return false
         }
-        if free.contains(page) { note("free", "it is both in use and in the free list", table, page: page) }
+        if free.contains(page) { report("free", "it is both in use and in the free list", table: table, page: page) }
         return true
     }
 
@@ -137,35 +142,37 @@ package struct PageWalk: Sendable {
             let message =
                 "the meta page has transaction \(meta.transaction), but the free list ends with transaction \(newest): "
                 + "a page was only partly written"
-            note("torn", message, name, page: UInt64(meta.slot))
+            report("torn", message, table: name, page: UInt64(meta.slot))
         }
         for row in rows {
             do throws(PageError) {
                 guard row.key.count == 8 else {
                     throw PageError("a row of the free list has a key of \(row.key.count) bytes", page: row.leaf.number)
                 }
-                for id in try identifiers(row.value, row.leaf) {
+                for id in try readFreeListRow(row.value, on: row.leaf) {
                     guard id >= 2, id < free.end else {
                         let message = "the free list has page \(id), which the file does not have"
-                        note("free", message, name, page: row.leaf.number)
+                        report("free", message, table: name, page: row.leaf.number)
                         continue
                     }
-                    if !free.insert(id) { note("free", "it is in the free list twice", name, page: id) }
-                    if reached.contains(id) { note("free", "it is both in use and in the free list", name, page: id) }
+                    if !free.insert(id) { report("free", "it is in the free list twice", table: name, page: id) }
+                    if reached.contains(id) {
+                        report("free", "it is both in use and in the free list", table: name, page: id)
+                    }
                 }
             } catch {
                 guard error.system == nil else { throw error }
                 isWhole = false
-                note("free", error.what, name, page: error.page ?? row.leaf.number)
+                report("free", error.what, table: name, page: error.page ?? row.leaf.number)
             }
         }
     }
 
     /// Reads a row of the free list, and returns the page numbers that it lists as free.
-    private func identifiers(_ value: Page.Value, _ leaf: Page) throws(PageError) -> [UInt64] {
+    private func readFreeListRow(_ value: Page.Value, on leaf: Page) throws(PageError) -> [UInt64] {
         if case .tree = value { throw PageError("a row of the free list is a table", page: leaf.number) }
         let row = try file.value(value, on: leaf, lastPage: reached.end - 1)
-        return try PageSnapshot.identifiers(row, page: leaf.number)
+        return try PageSnapshot.decodeFreeListRow(row, page: leaf.number)
     }
 
     private mutating func walkTables() throws(PageError) -> [(String, TreeRecord)] {
@@ -179,10 +186,10 @@ package struct PageWalk: Sendable {
             }
         }
         for page in others {
-            note(
+            report(
                 "page",
                 "a row of the list of tables is not a table",
-                Self.tableListName,
+                table: Self.tableListName,
                 page: page
             )
         }
@@ -205,16 +212,21 @@ package struct PageWalk: Sendable {
     ) throws(PageError) {
         guard !tree.isTornEmpty else {
             isWhole = false
-            return note(
+            return report(
                 "depth",
                 "the tree has no pages, but claims \(tree.depth) levels and \(tree.entries) rows",
-                name
+                table: name
             )
         }
         guard !tree.isEmpty else { return }
         guard (1...PageCursor.depthMax).contains(tree.depth) else {
             isWhole = false
-            return note("depth", "the tree has an invalid depth of \(tree.depth) levels", name, page: tree.root)
+            return report(
+                "depth",
+                "the tree has an invalid depth of \(tree.depth) levels",
+                table: name,
+                page: tree.root
+            )
         }
         let isTable = !Self.lists.contains(name)
         let readsLeaves = depth >= .trees || !isTable || !isLong(name)
@@ -222,20 +234,20 @@ package struct PageWalk: Sendable {
         // other tree must have no flags.
         guard isByNumber ? tree.flags & Self.byNumber != 0 : tree.flags == 0 else {
             isWhole = false
-            return note("flags", "the tree has the flags \(tree.flags)", name, page: tree.root)
+            return report("flags", "the tree has the flags \(tree.flags)", table: name, page: tree.root)
         }
         var counted = TreeRecord(root: tree.root, depth: tree.depth, flags: tree.flags)
         var visits = [Visit(page: tree.root, level: 1)]
         var isDamaged = false
         while let visit = visits.popLast() {
-            guard use(visit.page, name) else {
+            guard markUsed(visit.page, by: name) else {
                 (isWhole, isDamaged) = (false, true)
                 continue
             }
             let page: Page
             do throws(PageError) {
                 guard visit.level < tree.depth || readsLeaves || visits.isEmpty else {
-                    counted.entries += try file.leafCount(visit.page)
+                    counted.entries += try file.nodeCount(ofLeaf: visit.page)
                     counted.leafPages += 1
                     continue
                 }
@@ -246,17 +258,27 @@ package struct PageWalk: Sendable {
             } catch {
                 guard error.system == nil else { throw error }
                 (isWhole, isDamaged) = (false, true)
-                note("page", error.what, name, page: visit.page)
+                report("page", error.what, table: name, page: visit.page)
                 continue
             }
             if page.isLeaf {
                 counted.leafPages += 1
                 if isTable { leaves.append((name, visit.page)) }
                 for node in 0..<page.count {
-                    note(page.misplacement(of: node, in: visit.bounds, isByNumber: isByNumber), node, name, page)
+                    reportMisplacedKey(
+                        page.misplacement(of: node, in: visit.bounds, isByNumber: isByNumber),
+                        node: node,
+                        table: name,
+                        page: page
+                    )
                     counted.entries += 1
                     if case .overflow(let first, let size) = page.value(node) {
-                        counted.overflowPages += try useValue(first, size, name, visit.page)
+                        counted.overflowPages += try markOverflowPagesUsed(
+                            from: first,
+                            size: size,
+                            table: name,
+                            leaf: visit.page
+                        )
                     }
                     pair(page, node)
                 }
@@ -264,7 +286,12 @@ package struct PageWalk: Sendable {
                 counted.branchPages += 1
                 for node in (0..<page.count).reversed() {
                     if node > 0 {
-                        note(page.misplacement(of: node, in: visit.bounds, isByNumber: isByNumber), node, name, page)
+                        reportMisplacedKey(
+                            page.misplacement(of: node, in: visit.bounds, isByNumber: isByNumber),
+                            node: node,
+                            table: name,
+                            page: page
+                        )
                     }
                     let bounds = page.bounds(ofChild: node, in: visit.bounds)
                     visits.append(Visit(page: page.child(node), level: visit.level + 1, bounds: bounds))
@@ -279,7 +306,7 @@ package struct PageWalk: Sendable {
                 "it has \(counted.branchPages) branch pages, \(counted.leafPages) leaf pages, \(counted.overflowPages) "
                 + "overflow pages and \(counted.entries) rows, but its record counts \(tree.branchPages), "
                 + "\(tree.leafPages), \(tree.overflowPages) and \(tree.entries)"
-            note("counts", message, name)
+            report("counts", message, table: name)
         }
     }
 
@@ -290,15 +317,20 @@ package struct PageWalk: Sendable {
     static let byNumber: UInt16 = 0x08
 
     /// Marks the overflow pages of a large value as used, and returns how many there are.
-    private mutating func useValue(
-        _ first: UInt64,
-        _ size: Int,
-        _ table: String,
-        _ leaf: UInt64
+    private mutating func markOverflowPagesUsed(
+        from first: UInt64,
+        size: Int,
+        table: String,
+        leaf: UInt64
     ) throws(PageError) -> UInt64 {
         let pages = UInt64(PageFile.overflowPages(size, pageSize: file.pageSize))
         guard first >= 2, first < reached.end, pages <= reached.end - first else {
-            note("value", "a value of \(size) bytes at page \(first) extends outside the file", table, page: leaf)
+            report(
+                "value",
+                "a value of \(size) bytes at page \(first) extends outside the file",
+                table: table,
+                page: leaf
+            )
             return pages
         }
         // A value can occupy more pages than its size requires. The true count is in the header of its first overflow
@@ -307,18 +339,18 @@ package struct PageWalk: Sendable {
         if readsValues(of: table) {
             let header = try file.header(of: first)
             if header.number != first || header.flags != PageKind.overflow.rawValue {
-                note("value", "it is not the first page of a large value", table, page: first)
+                report("value", "it is not the first page of a large value", table: table, page: first)
             } else {
                 do throws(PageError) {
                     let last = reached.end - 1
-                    try PageFile.checkPages(UInt64(header.pages), of: first, needed: pages, lastPage: last)
+                    try PageFile.checkOverflowPageCount(UInt64(header.pages), of: first, needed: pages, lastPage: last)
                     taken = UInt64(header.pages)
                 } catch {
-                    note("value", error.what, table, page: first)
+                    report("value", error.what, table: table, page: first)
                 }
             }
         }
-        for page in first..<(first + taken) { _ = use(page, table) }
+        for page in first..<(first + taken) { _ = markUsed(page, by: table) }
         return taken
     }
 
@@ -326,16 +358,16 @@ package struct PageWalk: Sendable {
 
     /// Detects a torn meta page by checking that no table's root is free, and that the used and free pages together fit
     /// in the file.
-    private mutating func compare(_ tables: [TreeRecord]) {
+    private mutating func checkForTornMeta(_ tables: [TreeRecord]) {
         for tree in tables where !tree.isEmpty && free.contains(tree.root) {
-            note("free", "it is the root of a table, but is in the free list", page: tree.root)
+            report("free", "it is the root of a table, but is in the free list", page: tree.root)
         }
         let used = (tables + [meta.free, meta.main]).reduce(2 + free.count) { sum, tree in
             sum &+ tree.branchPages &+ tree.leafPages &+ tree.overflowPages
         }
         if used > meta.lastPage + 1 {
             let message = "\(used) pages are in use or free, but the last one is page \(meta.lastPage)"
-            note("torn", message, page: UInt64(meta.slot))
+            report("torn", message, page: UInt64(meta.slot))
         }
     }
 
@@ -344,7 +376,7 @@ package struct PageWalk: Sendable {
         guard isWhole else { return }
         let leaked = (2..<reached.end).count { !reached.contains($0) && !free.contains($0) }
         if leaked > 0 {
-            note(
+            report(
                 "leaked",
                 "\(leaked) pages are neither in use nor free; 'holdfast compact' frees them",
                 isWarning: true

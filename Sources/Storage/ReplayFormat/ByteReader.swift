@@ -19,14 +19,14 @@ package struct ByteReader: ~Escapable {
     /// How many bytes are left.
     package var remaining: Int { bytes.count - offset }
 
-    private mutating func take(_ count: Int, _ field: StaticString) throws(FormatError) -> Int {
+    private mutating func advance(by count: Int, _ field: StaticString) throws(FormatError) -> Int {
         guard count >= 0, count <= remaining else { throw FormatError("\(field) ends too early") }
         defer { offset += count }
         return offset
     }
 
     package mutating func byte(_ field: StaticString) throws(FormatError) -> UInt8 {
-        bytes[try take(1, field)]
+        bytes[try advance(by: 1, field)]
     }
 
     /// Reads a Boolean from one byte; throws unless the byte is 0 or 1.
@@ -41,7 +41,7 @@ package struct ByteReader: ~Escapable {
         _ field: StaticString
     ) throws(FormatError) -> Value {
         let width = Value.bitWidth / 8
-        let start = try take(width, field)
+        let start = try advance(by: width, field)
         if width == 8 { return Value(truncatingIfNeeded: bytes.bigEndian(at: start)) }
         var value: Value = 0
         for index in start..<(start + width) { value = value &<< 8 | Value(truncatingIfNeeded: bytes[index]) }
@@ -53,18 +53,20 @@ package struct ByteReader: ~Escapable {
     }
 
     package mutating func array(_ count: Int, _ field: StaticString) throws(FormatError) -> [UInt8] {
-        let start = try take(count, field)
+        let start = try advance(by: count, field)
         return bytes.extracting(start..<(start + count)).array
     }
 
-    package mutating func skip(_ count: Int, _ field: StaticString) throws(FormatError) { _ = try take(count, field) }
+    package mutating func skip(_ count: Int, _ field: StaticString) throws(FormatError) {
+        _ = try advance(by: count, field)
+    }
 
     /// A number in LEB128: seven bits per byte, low bits first, the high bit set on all bytes but the last.
     package mutating func varint(_ field: StaticString) throws(FormatError) -> UInt64 {
         var value: UInt64 = 0
         var shift: UInt64 = 0
         while true {
-            let byte = bytes[try take(1, field)]
+            let byte = bytes[try advance(by: 1, field)]
             let bits = UInt64(byte & 0x7F)
             guard shift < 63 || bits <= 1 else { throw FormatError("\(field) is more than 64 bits") }
             value |= bits &<< shift

@@ -13,7 +13,7 @@ package struct Chain: Sendable {
     /// Adds the next entry.
     package mutating func add(_ write: OutstandingWrite, enqueuedAt time: Timestamp) {
         digest = withTemporaryBytes(capacity: Canonical.sizeMax + write.rawBytes, write) { output, write in
-            Canonical.begin(after: digest, write.origin, into: &output)
+            Canonical.beginHashInput(after: digest, write.origin, into: &output)
             Canonical(write, time).put(write.clock.span, into: &output)
             output.append(sized: write.key.span)
             output.append(sized: write.value.span)
@@ -25,7 +25,7 @@ package struct Chain: Sendable {
     package mutating func add(_ entries: FrameEntries) {
         // One buffer is reused to hash each entry; it is large enough because no entry is longer than the whole frame.
         digest = withTemporaryBytes(capacity: Canonical.sizeMax + entries.content.count, entries) {
-            $1.areAlike ? digest(afterAlike: $1, &$0) : digest(after: $1, &$0)
+            $1.areAlike ? digest(afterUniform: $1, &$0) : digest(after: $1, &$0)
         }
     }
 
@@ -38,10 +38,10 @@ package struct Chain: Sendable {
             let row = entries.row(index)
             if index == 0 || !columns.originIndices.isEmpty {
                 output.removeAll()
-                Canonical.begin(after: digest, columns.origin(row), into: &output)
+                Canonical.beginHashInput(after: digest, columns.origin(row), into: &output)
                 originEnd = output.count
             } else {
-                output.begin(after: digest, keeping: originEnd)
+                output.beginHashInput(after: digest, keeping: originEnd)
             }
             Canonical(columns, row).put(content.extracting(columns.clocks[row]), into: &output)
             output.append(sized: content.extracting(columns.keys[row]))
@@ -52,11 +52,11 @@ package struct Chain: Sendable {
     }
 
     /// A fast path for entries that differ only in sequence, key and value, which encodes the shared fields once.
-    private func digest(afterAlike entries: FrameEntries, _ output: inout OutputSpan<UInt8>) -> Hash128 {
+    private func digest(afterUniform entries: FrameEntries, _ output: inout OutputSpan<UInt8>) -> Hash128 {
         let columns = entries.columns
         let content = entries.content.span
         let first = Canonical(columns, 0)
-        Canonical.begin(after: digest, columns.origin(0), into: &output)
+        Canonical.beginHashInput(after: digest, columns.origin(0), into: &output)
         let sequence = output.count + 8
         first.put(content.extracting(columns.clocks[0]), into: &output)
         return output.hashChain(
@@ -72,7 +72,7 @@ package struct Chain: Sendable {
     /// The hash of a single entry, which does not depend on the time when it was appended.
     package static func hash(_ write: OutstandingWrite) -> UInt64 {
         withTemporaryBytes(capacity: Canonical.sizeMax + write.rawBytes, write) { output, write in
-            Canonical.begin(write.origin, into: &output)
+            Canonical.beginHashInput(write.origin, into: &output)
             Canonical(write, Timestamp(milliseconds: 0)).put(write.clock.span, into: &output)
             output.append(sized: write.key.span)
             output.append(sized: write.value.span)
@@ -93,13 +93,13 @@ package struct Chain: Sendable {
         static let sizeMax = 16 + 1 + RegionID.lengthMax + 46
 
         /// Writes the start of an entry's hash input: the previous digest of the chain, then the entry's origin.
-        static func begin(after digest: Hash128, _ origin: RegionID, into output: inout OutputSpan<UInt8>) {
+        static func beginHashInput(after digest: Hash128, _ origin: RegionID, into output: inout OutputSpan<UInt8>) {
             output.append(bigEndian: digest.high)
             output.append(bigEndian: digest.low)
-            begin(origin, into: &output)
+            beginHashInput(origin, into: &output)
         }
 
-        static func begin(_ origin: RegionID, into output: inout OutputSpan<UInt8>) {
+        static func beginHashInput(_ origin: RegionID, into output: inout OutputSpan<UInt8>) {
             output.append(UInt8(origin.rawValue.utf8.count))
             output.append(copying: origin.rawValue.utf8.span)
         }
@@ -142,7 +142,7 @@ extension OutputSpan<UInt8> {
     /// Reuses the buffer for the next entry: keeps the origin, which ends at `end`, and overwrites the leading digest.
     @inline(__always)
     @_lifetime(self: copy self)
-    fileprivate mutating func begin(after digest: Hash128, keeping end: Int) {
+    fileprivate mutating func beginHashInput(after digest: Hash128, keeping end: Int) {
         removeLast(count - end)
         replace(bigEndian: digest.high, at: 0)
         replace(bigEndian: digest.low, at: 8)

@@ -68,7 +68,7 @@ package enum ControllerRows {
     ///
     /// The digest must not depend on the controller's time, which advances even in transactions that change nothing
     /// else in this table.
-    package static func timeless(_ key: [UInt8], _ fields: [UInt8]) -> [UInt8]? {
+    package static func withoutTimes(key: [UInt8], fields: [UInt8]) -> [UInt8]? {
         if key == Key.controller(Name.time.rawValue) { return nil }
         return key.first == UInt8(ascii: "r") ? Array(fields.prefix(2)) : fields
     }

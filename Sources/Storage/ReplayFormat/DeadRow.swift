@@ -47,7 +47,7 @@ package struct DeadRow: Sendable, Hashable {
         var bytes: [UInt8] = [cause.rawValue]
         bytes.append(bigEndian: attempts)
         bytes.append(bigEndian: parkedAt.milliseconds)
-        let reason = Self.cut(reason).utf8
+        let reason = Self.truncatedReason(reason).utf8
         bytes.append(bigEndian: UInt16(reason.count))
         bytes.append(contentsOf: reason)
         bytes.append(contentsOf: FrameContent.encode([entry]))
@@ -55,7 +55,7 @@ package struct DeadRow: Sendable, Hashable {
     }
 
     /// The reason, shortened to the limit without cutting a Unicode scalar.
-    private static func cut(_ reason: String) -> Substring {
+    private static func truncatedReason(_ reason: String) -> Substring {
         let bytes = reason.utf8
         let end = bytes.index(bytes.startIndex, offsetBy: reasonMax, limitedBy: bytes.endIndex)
         // If `end` is inside a scalar, the slice ends before that scalar.

@@ -6,7 +6,7 @@ extension FrameColumns {
     /// Writes are uniform ("alike") if they have consecutive sequences and otherwise differ only in key and value. Most
     /// frames are uniform, and detecting that in one pass takes half the instructions of a pass per column.
     static func sizes(
-        ofAlike writes: Span<OutstandingWrite>,
+        ofUniform writes: Span<OutstandingWrite>,
         enqueuedAt times: Span<Timestamp>
     ) -> (keys: Numbers, values: Numbers)? {
         let (origin, incarnation, sequence) = (writes[0].origin, writes[0].incarnation, writes[0].sequence)

@@ -17,7 +17,7 @@ struct FrameColumns: Sendable {
         }
 
         /// Whether this column of `count` values is stored as an arithmetic sequence with the given `step`.
-        func rise(by step: UInt64, _ count: Int) -> Bool { all.isEmpty && (count == 1 || self.step == step) }
+        func isArithmeticSequence(step: UInt64, count: Int) -> Bool { all.isEmpty && (count == 1 || self.step == step) }
     }
 
     let count: Int
@@ -43,8 +43,10 @@ struct FrameColumns: Sendable {
 
     /// Whether the entries differ only in key and value, and in their sequences, which rise by one.
     var areAlike: Bool {
-        originIndices.isEmpty && incarnations.rise(by: 0, count) && sequences.rise(by: 1, count)
-            && times.rise(by: 0, count) && deletes.isEmpty && timestamps.isEmpty && clocks.size == 0
+        originIndices.isEmpty && incarnations.isArithmeticSequence(step: 0, count: count)
+            && sequences.isArithmeticSequence(step: 1, count: count)
+            && times.isArithmeticSequence(step: 0, count: count) && deletes.isEmpty && timestamps.isEmpty
+            && clocks.size == 0
     }
 
     func origin(_ index: Int) -> RegionID { origins[originIndices.isEmpty ? 0 : Int(originIndices[index])] }

@@ -15,7 +15,7 @@ extension FrameContent {
     ) -> (content: [UInt8], columns: FrameColumns) {
         precondition(!writes.isEmpty && writes.count <= entriesMax, "a frame holds 1 to 256 entries")
         let count = writes.count
-        let alike = FrameColumns.sizes(ofAlike: writes, enqueuedAt: times)
+        let alike = FrameColumns.sizes(ofUniform: writes, enqueuedAt: times)
         var columns = alike == nil ? FrameColumns(writes, enqueuedAt: times) : FrameColumns(alike: writes, at: times[0])
         let stamped = columns.timestamps.compactMap(\.self)
         let stamps = FrameColumns.Numbers(stamped.count) { UInt64(bitPattern: stamped[$0].milliseconds) }

@@ -53,9 +53,9 @@ package enum FrameContent {
             if isStamped { next += 1 }
             columns.timestamps.append(stamp)
         }
-        columns.clocks = try readPlaces(count, &reader, "clocks")
-        columns.keys = try readPlaces(count, &reader, "keys")
-        columns.values = try readPlaces(count, &reader, "values")
+        columns.clocks = try readStringRanges(count, &reader, "clocks")
+        columns.keys = try readStringRanges(count, &reader, "keys")
+        columns.values = try readStringRanges(count, &reader, "values")
         try reader.end("a frame")
         return columns
     }
@@ -110,7 +110,7 @@ package enum FrameContent {
     }
 
     /// Decodes a column of byte strings: their sizes, then the strings.
-    private static func readPlaces(
+    private static func readStringRanges(
         _ count: Int,
         _ reader: inout ByteReader,
         _ field: StaticString
@@ -119,7 +119,9 @@ package enum FrameContent {
         // Clamp each size to just above the maximum frame size, so that the sum cannot overflow but an invalid size
         // still fails the check below.
         let limited = { (index: Int) in min(sizes[index], UInt64(bytesMax) + 1) }
-        let size = sizes.rise(by: 0, count) ? UInt64(count) * limited(0) : (0..<count).reduce(0) { $0 + limited($1) }
+        let size =
+            sizes.isArithmeticSequence(step: 0, count: count)
+            ? UInt64(count) * limited(0) : (0..<count).reduce(0) { $0 + limited($1) }
         guard size <= UInt64(reader.remaining) else { throw FormatError("\(field) end too early") }
         var places = StringRanges(count, sizes)
         places.start = reader.offset

@@ -69,8 +69,9 @@ package struct FrameEntries: Sendable {
     /// sequence numbers, and keys, values and clocks within the size limits.
     package var startOfRun: WriteIdentity? {
         let (first, rest) = (columns.sequences[0], UInt64(columns.count - 1))
-        guard kept == nil, columns.originIndices.isEmpty, columns.incarnations.rise(by: 0, columns.count),
-            columns.sequences.rise(by: 1, columns.count), first <= .max - rest,
+        guard kept == nil, columns.originIndices.isEmpty,
+            columns.incarnations.isArithmeticSequence(step: 0, count: columns.count),
+            columns.sequences.isArithmeticSequence(step: 1, count: columns.count), first <= .max - rest,
             // If all keys together are within the limit for one key, so is each key; likewise for values and clocks.
             columns.keys.size <= OutstandingWrite.keySizeMax, columns.values.size <= OutstandingWrite.valueSizeMax,
             columns.clocks.size <= OutstandingWrite.clockSizeMax

@@ -35,7 +35,7 @@ package struct RequeueLog: Sendable, Hashable {
     package mutating func remove(key: [UInt8]) { fields[key] = nil }
 
     /// Notes that rows of the superblock may have been lost.
-    package mutating func distrust() { isIncomplete = isIncomplete || !fields.isEmpty }
+    package mutating func markIncomplete() { isIncomplete = isIncomplete || !fields.isEmpty }
 
     /// The log for a copy in which each queue's positions are higher by its `offset`, which also changes the trace.
     ///

@@ -41,7 +41,7 @@ package struct RowChange: Sendable, Hashable {
     }
 
     /// Appends the encoding of the change up to, but not including, its value.
-    package func encodeStart(to record: inout [UInt8]) {
+    package func encodeHeader(to record: inout [UInt8]) {
         let (name, valueSize) = (table.name.utf8, UInt32(value.count))
         record.append(addingCapacity: 8 + name.count + key.count) {
             $0.append(kind.rawValue)

@@ -13,33 +13,33 @@ package enum RowRules {
     /// decodes.
     package static func check(_ key: [UInt8], _ fields: [UInt8], in table: Table) throws(FormatError) {
         switch table {
-        case .superblock: try superblock(key, fields)
-        case .regions: try region(fields)
-        case .lost: try lost(key, fields)
-        case .controller: try controller(key, fields)
-        case .history: try event(key, fields)
-        case .dead: try deadLetter(key, fields)
-        case .raft: try replica(key, fields)
+        case .superblock: try checkSuperblockRow(key, fields)
+        case .regions: try checkRegionRow(fields)
+        case .lost: try checkLostRow(key, fields)
+        case .controller: try checkControllerRow(key, fields)
+        case .history: try checkEventRow(key, fields)
+        case .dead: try checkDeadLetterRow(key, fields)
+        case .raft: try checkRaftRow(key, fields)
         case .queue, .seen, .dictionaries: break
         }
     }
 
-    private static func superblock(_ key: [UInt8], _ fields: [UInt8]) throws(FormatError) {
+    private static func checkSuperblockRow(_ key: [UInt8], _ fields: [UInt8]) throws(FormatError) {
         if key == ComparisonReport.key { _ = try ComparisonReport(decoding: fields.span) }
         if key.starts(with: RequeueRow.keyPrefix) { _ = try RequeueRow(key: key, decoding: fields.span) }
         guard key == Key.text(Superblock.Name.incomplete.rawValue) else { return }
-        try compare(fields, [1], "the row 'incomplete'")
+        try checkRoundTrip(fields, [1], "the row 'incomplete'")
     }
 
-    private static func region(_ fields: [UInt8]) throws(FormatError) {
+    private static func checkRegionRow(_ fields: [UInt8]) throws(FormatError) {
         guard let row = try? RegionRow(decoding: fields.span) else { return }
         let reason = fields[RegionRow.reasonOffset...].dropLast(row.startPosition > 1 ? 8 : 0)
         // A truncated pause reason may end inside a UTF-8 character, so it would not re-encode to the same bytes.
         // Compare only the fields before it, with a placeholder of the same length, and validate the text separately.
         var written = row
         written.pauseReason = String(repeating: "-", count: reason.count)
-        try compare(fields[..<RegionRow.reasonOffset], written.encoded()[..<RegionRow.reasonOffset], "the row")
-        try text(reason, "the reason of the pause")
+        try checkRoundTrip(fields[..<RegionRow.reasonOffset], written.encoded()[..<RegionRow.reasonOffset], "the row")
+        try checkUTF8(reason, "the reason of the pause")
         guard row.number > 0 else { throw FormatError("the queue has the number 0") }
         guard row.limits.sharePercent ?? 0 <= 100 else { throw FormatError("its share is more than 100 %") }
         guard row.isPaused || row.pausedUntil == nil && reason.isEmpty else {
@@ -47,7 +47,7 @@ package enum RowRules {
         }
     }
 
-    private static func lost(_ key: [UInt8], _ fields: [UInt8]) throws(FormatError) {
+    private static func checkLostRow(_ key: [UInt8], _ fields: [UInt8]) throws(FormatError) {
         guard let place = try? LostKey(decoding: key.span), let row = try? LostRow(decoding: fields.span) else {
             return
         }
@@ -67,13 +67,13 @@ package enum RowRules {
         }
     }
 
-    private static func controller(_ key: [UInt8], _ fields: [UInt8]) throws(FormatError) {
+    private static func checkControllerRow(_ key: [UInt8], _ fields: [UInt8]) throws(FormatError) {
         let name = String(decoding: key.dropFirst(), as: UTF8.self)
         switch key.first {
         case UInt8(ascii: "p"):
             guard RegionID(utf8: Array(key.dropFirst())) != nil else { break }
             guard let settings = try? ReplaySettings(decoding: fields.span) else { return }
-            return try compare(fields, settings.encoded(), "the row of the replay settings")
+            return try checkRoundTrip(fields, settings.encoded(), "the row of the replay settings")
         case UInt8(ascii: "r"):
             // A region's status row needs no check here: loading the region decodes it, and it has only one valid
             // encoding.
@@ -89,14 +89,19 @@ package enum RowRules {
                 }
                 return
             case .limits:
-                return try compare(fields, try TotalLimits(decoding: fields.span).encoded(), "the row 'mlimits'")
-            case .wal: return try compare(fields, try WALState(decoding: fields.span).encoded(), "the row 'mwal'")
+                return try checkRoundTrip(fields, try TotalLimits(decoding: fields.span).encoded(), "the row 'mlimits'")
+            case .wal:
+                return try checkRoundTrip(fields, try WALState(decoding: fields.span).encoded(), "the row 'mwal'")
             case .time:
                 guard let (time, tick) = try? ControllerRows.time(decoding: fields.span) else { return }
-                return try compare(fields, ControllerRows.time(time, lastTick: tick), "the row 'mtime'")
+                return try checkRoundTrip(fields, ControllerRows.time(time, lastTick: tick), "the row 'mtime'")
             case .configuration:
                 guard let configuration = try? ControllerRows.configuration(decoding: fields.span) else { return }
-                return try compare(fields, ControllerRows.configuration(configuration), "the row 'mconfiguration'")
+                return try checkRoundTrip(
+                    fields,
+                    ControllerRows.configuration(configuration),
+                    "the row 'mconfiguration'"
+                )
             case nil: break
             }
         default: break
@@ -104,9 +109,9 @@ package enum RowRules {
         throw FormatError("the controller has no row '\(String(decoding: key, as: UTF8.self))'")
     }
 
-    private static func event(_ key: [UInt8], _ fields: [UInt8]) throws(FormatError) {
+    private static func checkEventRow(_ key: [UInt8], _ fields: [UInt8]) throws(FormatError) {
         guard let event = try? EventRow.decode(fields.span) else { return }
-        try compare(fields, EventRow.encoded(event), "an event")
+        try checkRoundTrip(fields, EventRow.encoded(event), "an event")
         let isOfAll =
             switch event.kind {
             case .configured, .detectorPaused: true
@@ -118,7 +123,7 @@ package enum RowRules {
         guard key != Key.number(0) else { throw FormatError("an event has the number 0") }
     }
 
-    private static func deadLetter(_ key: [UInt8], _ fields: [UInt8]) throws(FormatError) {
+    private static func checkDeadLetterRow(_ key: [UInt8], _ fields: [UInt8]) throws(FormatError) {
         guard let row = try? DeadRow(decoding: fields.span) else { return }
         guard key != Key.number(0) else { throw FormatError("a dead letter has the position 0") }
         guard row.cause != .key || row.attempts == 0 else {
@@ -126,11 +131,11 @@ package enum RowRules {
         }
         let begin = DeadRow.reasonOffset
         let end = begin + (Int(fields[begin - 2]) << 8 | Int(fields[begin - 1]))
-        try text(fields[begin..<end], "its reason")
+        try checkUTF8(fields[begin..<end], "its reason")
         try FrameEntries(reading: Array(fields[end...])).checkRules()
     }
 
-    private static func replica(_ key: [UInt8], _ fields: [UInt8]) throws(FormatError) {
+    private static func checkRaftRow(_ key: [UInt8], _ fields: [UInt8]) throws(FormatError) {
         switch try RaftRows.subject(key) {
         case .applied:
             let applied = try RaftRows.Applied(decoding: fields.span)
@@ -138,7 +143,7 @@ package enum RowRules {
                 throw FormatError("the log has a time that no command has set")
             }
         case .session: _ = try RaftRows.Session(decoding: fields.span)
-        case .outcome: try compare(fields, try RaftRows.Outcome(decoding: fields.span).encoded(), "an outcome")
+        case .outcome: try checkRoundTrip(fields, try RaftRows.Outcome(decoding: fields.span).encoded(), "an outcome")
         case .part: break
         case .digest:
             var reader = ByteReader(fields.span)
@@ -150,7 +155,7 @@ package enum RowRules {
     // MARK: Bytes
 
     /// Throws if the stored `fields` differ from `written`, the result of decoding and re-encoding them.
-    private static func compare(
+    private static func checkRoundTrip(
         _ fields: some RandomAccessCollection<UInt8>,
         _ written: some RandomAccessCollection<UInt8>,
         _ what: String
@@ -165,7 +170,7 @@ package enum RowRules {
     }
 
     /// Throws if the bytes are not UTF-8; the last character may be incomplete.
-    private static func text(_ bytes: ArraySlice<UInt8>, _ what: String) throws(FormatError) {
+    private static func checkUTF8(_ bytes: ArraySlice<UInt8>, _ what: String) throws(FormatError) {
         let isText = (0...3).contains { cut in String(validating: bytes.dropLast(cut), as: UTF8.self) != nil }
         guard isText else { throw FormatError("\(what) is not valid UTF-8") }
     }

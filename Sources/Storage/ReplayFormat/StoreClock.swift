@@ -57,7 +57,7 @@ package struct StoreClock: Sendable, Hashable {
     ///
     /// If the entry may predate the last jump of the store's time, the jumps are subtracted from `now`, because that
     /// time may not really have passed.
-    package func present(for time: Timestamp, now: Timestamp) -> Timestamp {
+    package func referenceTime(for time: Timestamp, now: Timestamp) -> Timestamp {
         time < changed || isSetBack ? now.advanced(by: -skipped).advanced(by: -corrected) : now
     }
 }
@@ -74,7 +74,7 @@ extension StoreClock {
         /// Returns the deadline `end` of a replay pause, postponed so that this jump does not shorten the pause much.
         ///
         /// A jump of up to an hour leaves `end` unchanged, unless the jump alone would end the pause.
-        package func moved(_ end: Timestamp) -> Timestamp {
+        package func postponed(_ end: Timestamp) -> Timestamp {
             guard end > from, end <= to || milliseconds > StoreClock.hour else { return end }
             return end.advanced(by: milliseconds)
         }
@@ -102,7 +102,10 @@ extension StoreClock {
             guard from < stored else { return (known, nil) }
             // A program that ignores this row has stored a later wall-clock time. Step forward to it, because the
             // store's time must never go backwards on its own.
-            return (known.moved(to: stored, corrected: stored.milliseconds(since: from), oldest, reading), nil)
+            return (
+                known.jumped(to: stored, corrected: stored.milliseconds(since: from), oldest: oldest, reading: reading),
+                nil
+            )
         }
         let from = max(stored.advanced(by: slack), known?.changed ?? stored)
         let leap = ClockJump(from: from, to: max(from, reading.wall))
@@ -115,17 +118,17 @@ extension StoreClock {
             return (clock, nil)
         }
         let corrected = min(before.behind, leap.milliseconds)
-        var clock = before.moved(to: leap.to, corrected: corrected, oldest, reading)
+        var clock = before.jumped(to: leap.to, corrected: corrected, oldest: oldest, reading: reading)
         if oldest != nil { clock.skipped = clock.skipped.addingClamped(leap.milliseconds - corrected) }
         return (clock, leap)
     }
 
     /// Returns the clock after the store's time has jumped to `now`; `step` milliseconds are added to `corrected`.
-    private func moved(
+    private func jumped(
         to now: Timestamp,
         corrected step: Int64,
-        _ oldest: Timestamp?,
-        _ reading: Reading
+        oldest: Timestamp?,
+        reading: Reading
     ) -> StoreClock {
         var clock = StoreClock(reading)
         (clock.zero, clock.changed) = (now.advanced(by: -reading.elapsed), now)
@@ -142,7 +145,7 @@ extension StoreClock {
     ///
     /// The lag is recorded so that it is not counted as age when the store's time jumps to the wall clock after a
     /// reboot.
-    package func noting(wall: Timestamp, now: Timestamp) -> StoreClock? {
+    package func updatingLag(wall: Timestamp, now: Timestamp) -> StoreClock? {
         let behind = max(0, wall.milliseconds(since: now))
         guard behind.distance(to: self.behind).magnitude > Self.minute else { return nil }
         var clock = self

@@ -228,7 +228,7 @@ enum FormatTargets {
     @Sendable private static func controllerRow(_ key: [UInt8], _ fields: [UInt8]) throws {
         let value = Row.seal(fields, key: key, in: .controller)
         try same(try Row.open(value.span, key: key, in: .controller), fields)
-        _ = ControllerRows.timeless(key, fields)
+        _ = ControllerRows.withoutTimes(key: key, fields: fields)
         switch String(decoding: key, as: UTF8.self) {
         case "mepoch", "mevents":
             try same(ControllerRows.number(try ControllerRows.number(decoding: fields.span)), fields)

@@ -44,7 +44,7 @@ private func sector(
             var limits = Journal.Limits()
             limits.fileSizeBytes = pages * 4096
             limits.files = 3
-            var journal = try Journal.make(in: directory.path, first: 1, limits: limits)
+            var journal = try Journal.create(in: directory.path, first: 1, limits: limits)
             id = journal.id
             records = []
             freed = 0

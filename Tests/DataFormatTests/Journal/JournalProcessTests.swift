@@ -44,7 +44,7 @@ private func writeUntilKilled(_ directory: String, seed: UInt64) throws {
     var limits = Journal.Limits()
     limits.fileSizeBytes = 16 << 10
     limits.files = 3
-    var journal = try Journal.make(in: directory, first: 1, limits: limits)
+    var journal = try Journal.create(in: directory, first: 1, limits: limits)
     let notes = try Notes(in: directory)
     try notes.set(.high, journal.id.high)
     try notes.set(.low, journal.id.low)

@@ -36,7 +36,7 @@ extension Journal {
         mark: UInt32 = 0,
         usesReserve: Bool = false
     ) throws(JournalError) -> UInt64 {
-        begin()
+        beginRecord()
         add(content.span)
         return try write(mark: mark, usesReserve: usesReserve)
     }

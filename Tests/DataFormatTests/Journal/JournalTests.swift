@@ -27,12 +27,12 @@ import Testing
                 files: .random(in: 2...5, using: &random)
             )
             let isDirect = Bool.random(using: &random)
-            var journal = try Journal.make(in: directory.path, first: next, limits: limits, prefersDirect: isDirect)
+            var journal = try Journal.create(in: directory.path, first: next, limits: limits, prefersDirect: isDirect)
             var (model, needed) = ([Record](), next - 1)
             for _ in 0..<60 {
                 let bytes = content(next, size: size(&random, max: journal.contentSizeMax))
                 let mark = UInt32.random(in: 0...(.max), using: &random)
-                journal.begin()
+                journal.beginRecord()
                 let cut = Int.random(in: 0...bytes.count, using: &random)
                 journal.add(bytes.span.extracting(first: cut))
                 journal.add(bytes.span.extracting(droppingFirst: cut))
@@ -65,7 +65,7 @@ import Testing
             let found = try Journal.records(in: directory.path, id: journal.id, after: needed)
             #expect(found.records == model.filter { $0.number > needed } && found.end == .clean, "seed \(seed)")
             #expect(throws: JournalError.exists(path: directory.file(0))) {
-                _ = try Journal.make(in: directory.path, first: next)
+                _ = try Journal.create(in: directory.path, first: next)
             }
             try Journal.removeFiles(in: directory.path)
             #expect(try FileSystem.names(in: directory.path).isEmpty)
@@ -75,7 +75,7 @@ import Testing
 
     @Test("a journal keeps its last free file for records that may use it") func reserve() throws {
         let directory = try TemporaryDirectory()
-        var journal = try Journal.make(in: directory.path, first: 1, limits: Self.limits(pages: 3, files: 3))
+        var journal = try Journal.create(in: directory.path, first: 1, limits: Self.limits(pages: 3, files: 3))
         // A file has room for two records.
         for number in 1...4 as ClosedRange<UInt64> { #expect(try journal.append([1]) == number) }
         let full = JournalError.full
@@ -98,7 +98,7 @@ import Testing
 
     @Test("a journal refuses a record that is longer than a file, and names the limit") func tooLong() throws {
         let directory = try TemporaryDirectory()
-        var journal = try Journal.make(in: directory.path, first: 1, limits: Self.limits())
+        var journal = try Journal.create(in: directory.path, first: 1, limits: Self.limits())
         let most = 3 * 8 * 480
         #expect(journal.contentSizeMax == most)
         #expect(throws: JournalError.tooLong(contentSize: most + 1, contentSizeMax: most)) {
@@ -111,7 +111,7 @@ import Testing
 
     @Test("the files of a journal have the right size and mode, and their blocks are allocated") func files() throws {
         let directory = try TemporaryDirectory()
-        _ = try Journal.make(in: directory.path, first: 1)
+        _ = try Journal.create(in: directory.path, first: 1)
         #expect(try FileSystem.names(in: directory.path) == (0..<4).map { "journal.\($0)" })
         for index in 0..<4 {
             let file = try File(directory.file(index), O_RDONLY)
@@ -132,7 +132,7 @@ import Testing
             atPath: "\(directory.path)/journal.new",
             withDestinationPath: target
         )
-        _ = try Journal.make(in: directory.path, first: 1, limits: Self.limits(files: 2))
+        _ = try Journal.create(in: directory.path, first: 1, limits: Self.limits(files: 2))
         #expect(try bytes(of: target) == [1, 2, 3])
         #expect(try FileSystem.names(in: directory.path) == ["journal.0", "journal.1"])
     }
@@ -150,7 +150,7 @@ import Testing
         let directory = try TemporaryDirectory()
         try FileSystem.makeDirectory("\(directory.path)/journal.new")
         do throws(JournalError) {
-            _ = try Journal.make(in: directory.path, first: 1, limits: Self.limits())
+            _ = try Journal.create(in: directory.path, first: 1, limits: Self.limits())
             Issue.record("a file has replaced a directory")
         } catch {
             guard case .system = error else { throw error }
@@ -163,7 +163,7 @@ import Testing
     /// Runs `change` on the files of a journal with three files in use, and returns the error of reading them.
     private func error(_ change: (TemporaryDirectory) throws -> Void) throws -> JournalError? {
         let directory = try TemporaryDirectory()
-        var journal = try Journal.make(in: directory.path, first: 1, limits: Self.limits(pages: 2))
+        var journal = try Journal.create(in: directory.path, first: 1, limits: Self.limits(pages: 2))
         for _ in 0..<3 { _ = try journal.append([1]) }
         #expect(try FileSystem.names(in: directory.path).count == 4)
         try change(directory)
@@ -200,7 +200,7 @@ import Testing
         #expect(isDirectory == .notAFile(path: path))
 
         let directory = try TemporaryDirectory()
-        let other = try Journal.make(in: directory.path, first: 1, limits: Self.limits(pages: 2))
+        let other = try Journal.create(in: directory.path, first: 1, limits: Self.limits(pages: 2))
         let foreign = try error {
             try replace($0)
             try FileSystem.rename(directory.file(1), to: path)

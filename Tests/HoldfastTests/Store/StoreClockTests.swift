@@ -42,7 +42,7 @@ private struct ClockedStore {
         let oldest = entries.first?.stamp
         clock = StoreClock.resumed(clock, stored: stored, oldest: oldest, machine.reading).clock
         stored = clock.now(machine.elapsed)
-        clock = clock.noting(wall: machine.reading.wall, now: stored) ?? clock
+        clock = clock.updatingLag(wall: machine.reading.wall, now: stored) ?? clock
     }
 }
 
@@ -89,7 +89,7 @@ private struct ClockedStore {
             #expect(store.stored >= before)
             if Bool.random(using: &random) { store.entries.append(.init(stamp: store.stored, truth: machine.truth)) }
             for entry in store.entries {
-                let present = store.clock.present(for: entry.stamp, now: store.stored)
+                let present = store.clock.referenceTime(for: entry.stamp, now: store.stored)
                 // Smaller differences between the clocks are not recorded, so allow a minute for each restart.
                 let most = entry.most + Int64(machine.boot) * StoreClock.minute
                 #expect(present.milliseconds(since: entry.stamp) <= most, "step \(step)")

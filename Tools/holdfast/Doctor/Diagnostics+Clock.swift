@@ -50,7 +50,7 @@ extension QueueStatistics {
     /// Whether the oldest entry has waited longer than its limit allows.
     fileprivate func isTooOld(_ clock: StoreClock, _ now: Timestamp) -> Bool {
         guard let most = limits.ageMaxMilliseconds, let oldestEnqueuedAt else { return false }
-        let age = clock.present(for: oldestEnqueuedAt, now: now).milliseconds(since: oldestEnqueuedAt)
+        let age = clock.referenceTime(for: oldestEnqueuedAt, now: now).milliseconds(since: oldestEnqueuedAt)
         return age > Int64(clamping: most)
     }
 }

@@ -45,7 +45,7 @@ package enum DataFile {
         let looked = Result { () throws(PageError) in
             let pages = try PageFile(file)
             let newest = try pages.newestMeta()
-            try pages.checkPages(of: newest)
+            try pages.checkFileLength(for: newest)
             return (pages: pages, newest: newest)
         }
         if case .success(let found) = looked, found.newest.transaction > 0 { return found }

@@ -93,13 +93,13 @@ struct StoreJournal: ~Copyable {
             transactionsLeft = max(0, left - 1)
             return false
         }
-        journal.begin()
+        journal.beginRecord()
         start.removeAll(keepingCapacity: true)
         start.append(bigEndian: transaction)
         journal.add(start.span)
         for index in changes.indices {
             let added = start.count
-            changes[index].encodeStart(to: &start)
+            changes[index].encodeHeader(to: &start)
             journal.add(start.span.extracting(added...))
             let value = changes[index].value
             journal.add(value.span)
@@ -137,7 +137,7 @@ struct StoreJournal: ~Copyable {
             return false
         }
         do throws(JournalError) {
-            journal = try Journal.make(in: directory, first: last + 1, limits: limits, prefersDirect: true)
+            journal = try Journal.create(in: directory, first: last + 1, limits: limits, prefersDirect: true)
             FaultPoint.reach(.journalMake)
             return true
         } catch {

@@ -29,13 +29,13 @@ extension StoreTransaction {
             clock.isSetBack = true
         }
         if clock != known { setClock(clock) }
-        if let leap { try movePauses(leap.moved) }
+        if let leap { try movePauses(leap.postponed) }
         return clock
     }
 
     /// Notes how far the wall clock is ahead of the store's time, if that has changed.
     package mutating func noteClock(wall: Timestamp, now: Timestamp) {
-        if let clock = core.superblock.clock?.noting(wall: wall, now: now) { setClock(clock) }
+        if let clock = core.superblock.clock?.updatingLag(wall: wall, now: now) { setClock(clock) }
     }
 
     /// Sets the store's time to the machine's wall clock, and returns the new clock.

@@ -106,7 +106,7 @@ extension StoreTransaction {
     /// `clock` excludes periods that do not count towards an entry's age, such as the time while the machine was off.
     static func cutoff(_ row: RegionRow, _ clock: @autoclosure () -> StoreClock?, now: Timestamp) -> Timestamp? {
         guard let age = row.limits.ageMaxMilliseconds, row.entries > 0 else { return nil }
-        let present = clock()?.present(for: row.oldestEnqueuedAt, now: now) ?? now
+        let present = clock()?.referenceTime(for: row.oldestEnqueuedAt, now: now) ?? now
         let cutoff = present.advanced(by: -Int64(clamping: age))
         return row.oldestEnqueuedAt < cutoff ? cutoff : nil
     }

@@ -163,7 +163,9 @@ extension StoreView {
     /// The controller's rows without their times, which is the form in which the store's digest covers them.
     fileprivate func controllerStates() throws(HoldfastError) -> [[UInt8]: [UInt8]] {
         var states: [[UInt8]: [UInt8]] = [:]
-        for (key, fields) in try controllerRows() { states[key] = ControllerRows.timeless(key, fields) }
+        for (key, fields) in try controllerRows() {
+            states[key] = ControllerRows.withoutTimes(key: key, fields: fields)
+        }
         return states
     }
 }

@@ -26,7 +26,7 @@ package struct StoreDigest: Sendable, Hashable {
     package init(_ view: borrowing StoreView) throws(HoldfastError) {
         var sum = Sum()
         try view.forEachRow(of: .controller) { key, fields in
-            if let state = ControllerRows.timeless(key, fields) { sum.take(.controller, key, state) }
+            if let state = ControllerRows.withoutTimes(key: key, fields: fields) { sum.take(.controller, key, state) }
         }
         try view.forEachRow(of: .history) { key, fields in sum.take(.event, key, fields) }
         regions = []

@@ -189,7 +189,7 @@ struct SalvagedRows {
 
     /// Withdraws the evidence that holds only if no row of the superblock is missing or outdated.
     mutating func distrustSuperblock() {
-        kept.requeues.distrust()
+        kept.requeues.markIncomplete()
         kept.markedByMove = []
     }
 
