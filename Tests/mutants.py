@@ -90,7 +90,7 @@ MUTANTS = [
     (
         "the identities of what was appended are not stored",
         STORE + "Write/StoreTransaction.swift",
-        "try storeSeen()",
+        "try storeDeduplicationRows()",
         "if !ON { @ }",
         "KillTests|FaultPointTests",
     ),
@@ -153,22 +153,22 @@ MUTANTS = [
     (
         "a checkpoint names the record before its last one",
         STORE + "Write/StoreCore+Persist.swift",
-        "record: journal.last, transaction: transaction)",
-        "record: journal.last - (ON ? min(journal.last, 1) : 0), transaction: transaction)",
+        "record: journal.lastRecord, transaction: transaction)",
+        "record: journal.lastRecord - (ON ? min(journal.lastRecord, 1) : 0), transaction: transaction)",
         "StoreModelTests",
     ),
     (
         "a checkpoint beside transactions frees the records after it",
         STORE + "Write/StoreCore+Persist.swift",
-        "journal.free(through: running.record)",
-        "journal.free(through: ON ? journal.last : running.record)",
+        "journal.free(through: backgroundCheckpoint.lastRecord)",
+        "journal.free(through: ON ? journal.lastRecord : backgroundCheckpoint.lastRecord)",
         "PowerLossTests",
     ),
     (
         "a checkpoint beside transactions frees its records before it has ended",
         STORE + "Write/StoreCore+Persist.swift",
-        "        beginLater()\n",
-        "@if ON { journal.free(through: journal.last) }\n",
+        "        beginBackgroundCheckpoint()\n",
+        "@if ON { journal.free(through: journal.lastRecord) }\n",
         "PowerLossTests",
     ),
     (
@@ -181,7 +181,7 @@ MUTANTS = [
     (
         "a damaged last key of a queue stays before an append",
         STORE + "Write/StoreTransaction.swift",
-        "try correctLastKey(last, of: queue)",
+        "try repairLastKey(last, of: queue)",
         "if !ON { @ }",
         "DamageTests",
     ),
@@ -237,15 +237,15 @@ MUTANTS = [
     (
         "nothing is kept for acknowledgements on a full disk",
         STORE + "Write/Transactor.swift",
-        "if work.onlyRemoves, !core.space.makeRoomToRemove(",
-        "if !ON, work.onlyRemoves, !core.space.makeRoomToRemove(",
+        "if work.onlyRemoves, !core.space.reserveSpaceForRemoval(",
+        "if !ON, work.onlyRemoves, !core.space.reserveSpaceForRemoval(",
         "FullAcknowledgeTests|FullDiskTests",
     ),
     (
         "the data file has no space for the changes in the journal",
         STORE + "Write/Transactor.swift",
-        "makeRoom(for: work.appends.calls, adding, pending: core.memtable.size)",
-        "makeRoom(for: work.appends.calls, adding, pending: ON ? 0 : core.memtable.size)",
+        "reserveSpace(for: appends, controls: adding, pending: core.memtable.size)",
+        "reserveSpace(for: appends, controls: adding, pending: ON ? 0 : core.memtable.size)",
         "FullAcknowledgeTests/journal",
     ),
     (
@@ -938,7 +938,7 @@ MUTANTS = [
         "R9: a reset keeps the queues",
         WAL + "WALCommand+Execute.swift",
         "events += try discardQueue(of: region, now: now)",
-        "if ON { change(try queue(region)) } else { @ }",
+        "if ON { markDirty(try queue(region)) } else { @ }",
         "WALResetTests/lostStore",
     ),
     (

@@ -294,12 +294,12 @@ extension StoreTransaction {
         // Later appends in the same transaction are checked against the new epoch.
         core.epoch = epoch
         // If the state machine has changed, mark the transaction as changed, so that a later error aborts it.
-        if !outcome.events.isEmpty || changesLeases { touch() }
+        if !outcome.events.isEmpty || changesLeases { forceCommit() }
         do throws(HoldfastError) {
             try then(&self)
             try record(outcome.events)
         } catch {
-            touch()
+            forceCommit()
             throw error
         }
         return outcome

@@ -64,7 +64,7 @@ final class AppendLine: Sendable {
         do throws(HoldfastError) {
             return try await attempt(nil)
         } catch {
-            guard error.isWantOfRoom else { throw error }
+            guard error.isTemporarilyFull else { throw error }
             let waiter = Waiter(number: number, regions: regions, bytes: bytes(), refusal: error)
             state.withLock { update(error.region, in: &$0) { $0.insert(waiter) } }
             return try await retry(waiter, within: milliseconds, attempt)
@@ -88,7 +88,7 @@ final class AppendLine: Sendable {
             // The timeout has expired, but the last attempt may still succeed, so wait for its result.
             return await group.next().flatMap { $0 } ?? .failure(Self.cancelled)
         }
-        if case .failure(let error) = result, error.isWantOfRoom {
+        if case .failure(let error) = result, error.isTemporarilyFull {
             guard !Task.isCancelled else { throw Self.cancelled }
             store.countRefusedCall()
         }
@@ -117,7 +117,7 @@ final class AppendLine: Sendable {
             leave(waiter)
             return receipts
         } catch {
-            guard error.isWantOfRoom else {
+            guard error.isTemporarilyFull else {
                 let refusal = leave(waiter)
                 throw error.code == .cancelled ? refusal ?? error : error
             }

@@ -25,7 +25,7 @@ extension RegionFailoverController {
     {
         try store.checkUsable()
         if context.ifEpoch != nil { try context.check(failover.committed) }
-        let isNoted = try failover.noteHeartbeat(region)
+        let isNoted = try failover.heartbeatInMemory(region)
         // Wake the region's replay before storing the heartbeat: the region is reachable even if its new state cannot
         // be stored, for example on a full disk.
         store.heartbeats.wake(region)
@@ -77,11 +77,11 @@ extension RegionFailoverController {
         let interval = configuration.suspectAfterMilliseconds / 4
         let clock = clock
         let isDue = failover.millisecondsSinceStored(now: clock.now) >= max(1, interval)
-        if !isDue, try failover.noteTick() { return expired }
+        if !isDue, try failover.tickInMemory() { return expired }
         let outcome = try await store.transact { (transaction) throws(HoldfastError) in
             // Force a commit even if nothing else changes, so that the store records how long each region has been
             // silent.
-            if isDue { transaction.touch() }
+            if isDue { transaction.forceCommit() }
             let now = clock.now
             let outcome = try transaction.decide(now: now) { (machine, pending) throws(FailoverError) in
                 .events(try machine.tickAndReplace(pending, now: now))

@@ -147,7 +147,9 @@ extension RegionFailoverController {
             guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
             return row.nextPosition
         }
-        return try await StoreTransaction.Processed.all { () async throws(HoldfastError) in try await body(end) }
+        return try await StoreTransaction.Processed.processAllBatches { () async throws(HoldfastError) in
+            try await body(end)
+        }
     }
 
     // MARK: Sync points

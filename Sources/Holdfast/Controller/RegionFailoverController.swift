@@ -139,7 +139,7 @@ public final class RegionFailoverController: Sendable {
             // completes after another full wait for the leases.
             if let closing = machine.leases.closing, closing.isHandover {
                 try? machine.withdrawClosing(closing.number)
-                transaction.touch()
+                transaction.forceCommit()
             }
             let state = FailoverState(machine, stored: stored, time: clock)
             transaction.core.failover = state
@@ -156,7 +156,7 @@ public final class RegionFailoverController: Sendable {
         await server.withLock { $0 }?.close()
         // Commit once more to store how long each region has been silent. Ignore an error, which loses only the silence
         // since the last commit.
-        try? await store.transact { (transaction) throws(HoldfastError) in transaction.touch() }
+        try? await store.transact { (transaction) throws(HoldfastError) in transaction.forceCommit() }
         await store.close()
     }
 

@@ -19,7 +19,7 @@ extension Array {
                 guard error.code == .full || error.code == .tooLarge else { throw error }
                 size = (part.count + 1) / 2
                 if part.count > 1 { continue }
-                guard error.isWantOfRoom, await waitForRoom() else { throw error }
+                guard error.isTemporarilyFull, await waitForRoom() else { throw error }
             }
         }
     }

@@ -121,7 +121,7 @@ public final class AppliedLedger: Sendable {
             let directory = ledger?.directory
             let isPoisoned = ledger?.core.poison != nil
             ledger = nil
-            if !isPoisoned { directory?.noteClosed() }
+            if !isPoisoned { directory?.recordCleanShutdown() }
         }
     }
 

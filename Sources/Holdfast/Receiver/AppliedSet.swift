@@ -55,7 +55,7 @@ public struct AppliedSet: Sendable {
         }
 
         mutating func noteStored() {
-            seen.noteStored()
+            seen.markClean()
             storedFloor = seen.floor
         }
     }

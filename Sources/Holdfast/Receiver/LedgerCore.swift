@@ -52,7 +52,7 @@ struct LedgerCore: Sendable {
         epoch sender: UInt64?,
         _ body: ([OutstandingWrite], inout LedgerState) throws(HoldfastError) -> Value
     ) throws(HoldfastError) -> Value {
-        if let gone = place.gone { throw gone }
+        if let gone = place.missingFileError { throw gone }
         let lmdb = try engine { () throws(LMDBError) in try environment.beginWrite() }
         try checkAlone(last: lmdb.number - 1)
         let isHigher = try sender.map { (sender) throws(HoldfastError) in try epoch.admit(sender) } ?? false
@@ -82,7 +82,7 @@ struct LedgerCore: Sendable {
     /// Returns the writes that have not been applied, in order; of several with the same identity, only the first.
     mutating func filter(_ writes: [OutstandingWrite]) throws(HoldfastError) -> [OutstandingWrite] {
         // The caller is about to apply the new writes, so check that the ledger has not been moved or replaced.
-        if let gone = place.gone { throw gone }
+        if let gone = place.missingFileError { throw gone }
         try load(writes, try beginRead())
         // Mark the writes as applied in a throwaway copy, which finds the new ones without recording them. The rows
         // that were just loaded stay cached in `self`.
@@ -99,7 +99,7 @@ struct LedgerCore: Sendable {
     /// Poisons the ledger and throws if another process has committed to the file, which makes the cache stale.
     private mutating func checkAlone(last: UInt64) throws(HoldfastError) {
         guard last != lastTransaction else { return }
-        let foreign = place.foreignWriter
+        let foreign = place.foreignWriterError
         poison = .ledgerPoisoned(by: foreign)
         throw foreign
     }

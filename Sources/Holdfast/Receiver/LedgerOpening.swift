@@ -38,7 +38,7 @@ struct OpenLedger: Sendable {
         FileSystem.disableCopyOnWrite(in: path)
         let (environment, file) = try openEnvironment(path, directory, mapSizeBytes)
         // LMDB has written two empty meta pages. Sync them before any other page is written, so that an interrupted
-        // creation can be distinguished from a damaged ledger: see ``DataFile/isUnmade(_:)``.
+        // creation can be distinguished from a damaged ledger: see ``DataFile/isUninitialised(_:)``.
         try system { () throws(SystemError) in try file.sync() }
         let lmdb = try engine { () throws(LMDBError) in try environment.beginWrite() }
         guard try tables(lmdb) == nil else {
@@ -48,7 +48,7 @@ struct OpenLedger: Sendable {
             let core = try makeTables(lmdb, environment, file)
             try system { () throws(SystemError) in try FileSystem.syncDirectory(path) }
             try system { () throws(SystemError) in try FileSystem.syncName(of: path) }
-            try directory.noteStore()
+            try directory.recordStoreExists()
             return OpenLedger(core: core, directory: directory)
         } catch {
             // Creation failed: remove the file, even if the commit succeeded.
@@ -93,13 +93,13 @@ struct OpenLedger: Sendable {
             throw HoldfastError(error)
         }
         let core = try LedgerCore(environment, file, tables, epoch: epoch, last: last, limits: limits)
-        try directory.noteStore()
+        try directory.recordStoreExists()
         return OpenLedger(core: core, directory: directory)
     }
 
     /// Locks the directory; warnings go to the default logger of a store.
     private static func hold(_ path: String) throws(HoldfastError) -> StoreDirectory {
-        try StoreDirectory.hold(path, data: LedgerCore.dataName) { StoreOptions.standard.logger.notice("\($0)") }
+        try StoreDirectory.lock(path, data: LedgerCore.dataName) { StoreOptions.standard.logger.notice("\($0)") }
     }
 
     private static func openEnvironment(
@@ -108,9 +108,9 @@ struct OpenLedger: Sendable {
         _ mapSizeBytes: Int
     ) throws(HoldfastError) -> (Environment, File) {
         let data = path + "/" + LedgerCore.dataName
-        try directory.take(data)
+        try directory.lockDataFile(data)
         let file = try system { () throws(SystemError) in try File(regular: data, O_RDWR) }
-        if try DataFile.isUnmade(file) {
+        if try DataFile.isUninitialised(file) {
             try system { () throws(SystemError) in try file.truncate(to: 0) }
         } else {
             do throws(HoldfastError) {
@@ -124,7 +124,7 @@ struct OpenLedger: Sendable {
                 )
             }
         }
-        guard !FileSystem.isLink(data + "-lock") else { throw .isLink(beside: data + "-lock") }
+        guard !FileSystem.isLink(data + "-lock") else { throw .symbolicLink(beside: data + "-lock") }
         try system { () throws(SystemError) in
             try StoreDirectory.makeLockFile(data + "-lock", beside: data)
         }

@@ -209,7 +209,7 @@ extension StoreTransaction {
         var events: [FailoverEvent] = []
         for region in regions {
             events += try setNeedsResync(!advanced.contains(region), of: region, now: now)
-            change(try queue(region))
+            markDirty(try queue(region))
         }
         let promotion = try decide(now: now) { (machine, _) throws(FailoverError) in
             .events(try machine.promote(oneOf: advanced, now: now))

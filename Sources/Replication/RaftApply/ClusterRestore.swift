@@ -81,7 +81,7 @@ package struct ClusterRestore: Sendable {
         let isBackup = try StoreReader.open(source).withSnapshot { (view) throws(HoldfastError) in
             view.superblock.backedUp != nil
         }
-        if !isBackup, try !StoreReservation.make(source, LockWait(milliseconds: 0)) { throw inUse }
+        if !isBackup, try !StoreReservation.acquire(source, LockWait(milliseconds: 0)) { throw inUse }
         let found = try Self.read(source)
         let request = "\(found.name) above epoch \(max(epochSeen ?? 0, found.machine.epoch))"
         let (recorded, existing) = (try recordedIdentity(for: request), try await log.existingIdentity())

@@ -90,7 +90,7 @@ extension ReplicatedController {
         let queues = try await statistics()
         guard let queue = queues.first(where: { $0.region == region }) else { throw .unknownRegion(region) }
         var left = selection.parts[...]
-        return try await StoreTransaction.Processed.all { () async throws(HoldfastError) in
+        return try await StoreTransaction.Processed.processAllBatches { () async throws(HoldfastError) in
             guard let part = left.first else { return StoreTransaction.Processed(count: 0, isLast: true) }
             let processed = try await execute(command(part, queue.nextPosition)).processed
             if processed.isLast { left.removeFirst() }

@@ -70,7 +70,7 @@ extension HoldfastError {
     }
 
     /// Rewords the error for a full disk in the directory `path`, and returns any other error unchanged.
-    package func whereFull(_ path: String, _ details: ErrorText) -> Self {
+    package func rewordingDiskFull(in path: String, _ details: ErrorText) -> Self {
         guard isDiskFull else { return self }
         var explained = Self.diskFull(in: path, details).at(path)
         explained.systemCall = systemCall
@@ -173,7 +173,7 @@ extension HoldfastError {
             reason = .readOnly
         case 2, 20: self.init(code: .notFound, message: "There is no such file or directory.")
         case 28, 122:
-            // LMDB's errors have no path. Their callers know the directory, and add it with `whereFull`.
+            // LMDB's errors have no path. Their callers know the directory, and add it with `rewordingDiskFull`.
             let directory = FileSystem.isDirectory(error.path) ? error.path : FileSystem.parent(of: error.path)
             self = .diskFull(in: error.path.isEmpty ? nil : directory, "Free space there, and try again.")
         case 27:

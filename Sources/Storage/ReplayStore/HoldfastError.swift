@@ -432,7 +432,7 @@ extension HoldfastError {
     }
 
     /// Whether the call hit a limit but may succeed once capacity is freed.
-    package var isWantOfRoom: Bool { code == .full && !neverFits }
+    package var isTemporarilyFull: Bool { code == .full && !neverFits }
 
     /// Returns a copy of the error with its `reason` set.
     package func because(_ reason: Reason) -> Self {

@@ -8,14 +8,14 @@ internal import ReplayFormat
 extension ReplayStore {
     /// Opens LMDB's environment for the writer, after every check that does not need LMDB.
     ///
-    /// `held`: Receives the locked directory, so that the caller keeps the lock even if this function throws
+    /// `lockedDirectory`: Receives the locked directory, so that the caller keeps the lock even if this function throws
     /// afterwards.
-    static func prepareCore(
-        _ path: String,
-        _ opening: Opening,
-        _ cluster: [UInt8]?,
-        _ options: StoreOptions,
-        _ held: inout StoreDirectory?
+    static func openCore(
+        at path: String,
+        opening: Opening,
+        replicaOf cluster: [UInt8]?,
+        options: StoreOptions,
+        lockedDirectory: inout StoreDirectory?
     ) throws(HoldfastError) -> (StoreCore, StoreDirectory) {
         try DataFile.checkLibrary()
         let data = path + "/" + DataFile.name
@@ -25,8 +25,8 @@ extension ReplayStore {
             if !FileSystem.exists(path) { try makeDirectory(path) }
             FaultPoint.reach(.directoryMake)
         }
-        let directory = try StoreDirectory.hold(path) { options.logger.notice("\($0)") }
-        held = directory
+        let directory = try StoreDirectory.lock(path) { options.logger.notice("\($0)") }
+        lockedDirectory = directory
         if case .new = opening {
             guard !directory.hadStore || FileSystem.exists(data) else {
                 throw HoldfastError(
@@ -38,12 +38,12 @@ extension ReplayStore {
             }
             try checkVacant(path)
             FileSystem.disableCopyOnWrite(in: path)
-            try emptyUnmade(data)
+            try truncateIfUninitialised(data)
         }
         let environment = try directory.openEnvironment(mapSizeBytes: options.mapSizeBytes)
         let file = try system { () throws(SystemError) in try File(data, O_RDWR) }
         // LMDB has written two empty meta pages. Sync them before anything else is written, so that an interrupted
-        // creation can be distinguished from a damaged store; see ``DataFile/isUnmade(_:)``.
+        // creation can be distinguished from a damaged store; see ``DataFile/isUninitialised(_:)``.
         if case .new = opening { try system { () throws(SystemError) in try file.sync() } }
         var superblock = Superblock(store: StoreID(high: 0, low: 0), created: Timestamp(milliseconds: 0))
         if case .new(let identity, let created) = opening {
@@ -58,7 +58,7 @@ extension ReplayStore {
             isReplica: cluster != nil
         )
         if case .existing = opening {
-            try core.load(from: path)
+            try core.recover(from: path)
             FaultPoint.reach(.storeLoad)
             guard core.superblock.readCompatibleFeatures & ~Superblock.knownReadCompatibleFeatures == 0 else {
                 throw HoldfastError(
@@ -69,7 +69,7 @@ extension ReplayStore {
                 )
             }
             guard core.superblock.backedUp == nil else { throw try StoreView.open(core.rows).backupRefusal() }
-            try check(core.superblock.mode, isOf: cluster)
+            try checkMode(core.superblock.mode, replicaOf: cluster)
         }
         return (core, directory)
     }
@@ -78,7 +78,7 @@ extension ReplayStore {
     ///
     /// A replica's store cannot be opened as a standalone store, and a replica can only open a store that belongs to
     /// the log `cluster`.
-    private static func check(_ mode: Superblock.Mode, isOf cluster: [UInt8]?) throws(HoldfastError) {
+    private static func checkMode(_ mode: Superblock.Mode, replicaOf cluster: [UInt8]?) throws(HoldfastError) {
         switch (mode, cluster) {
         case (.local, nil): break
         case (.replicated, nil):
@@ -109,10 +109,10 @@ extension ReplayStore {
     /// Empties a data file whose creation was interrupted.
     ///
     /// LMDB accepts an empty file, but not one with half of its meta pages.
-    private static func emptyUnmade(_ data: String) throws(HoldfastError) {
+    private static func truncateIfUninitialised(_ data: String) throws(HoldfastError) {
         guard FileSystem.exists(data) else { return }
         let file = try system { () throws(SystemError) in try File(regular: data, O_RDWR) }
-        guard try DataFile.isUnmade(file) else { return }
+        guard try DataFile.isUninitialised(file) else { return }
         try system { () throws(SystemError) in try file.truncate(to: 0) }
     }
 

@@ -40,12 +40,12 @@ package final class ReplayStore: Sendable {
     /// the claim.
     let claims = Lock<[RegionID: UInt64]>([:])
     /// The blocks that the last read of each region has prefetched.
-    let loaded = Lock<[RegionID: LoadedBlocks]>([:])
+    let prefetched = Lock<[RegionID: LoadedBlocks]>([:])
     package let sent: SentPositions
     /// The fencing epoch as of the last commit.
     package var epoch: UInt64 { catalog.withLock { $0.epoch } }
     /// The concurrent dispatch queue on which all reads run; `close` waits for them with a barrier.
-    let readers = DispatchQueue(label: "holdfast.read", attributes: .concurrent)
+    let readQueue = DispatchQueue(label: "holdfast.read", attributes: .concurrent)
 
     /// The task that compacts the store when that is due.
     private let compactor = Lock<Task<Void, Never>?>(nil)
@@ -57,15 +57,15 @@ package final class ReplayStore: Sendable {
     }
 
     private init(
-        _ path: String,
-        _ core: StoreCore,
-        _ options: StoreOptions,
-        _ groupCommit: GroupCommit,
-        _ opened: Opened
+        path: String,
+        core: StoreCore,
+        options: StoreOptions,
+        groupCommit: GroupCommit,
+        opened: Opened
     ) {
         self.path = path
         self.codec = core.codec
-        self.files = core.space.place
+        self.files = core.space.files
         self.options = options
         self.groupCommit = groupCommit
         self.storeID = core.superblock.store
@@ -79,7 +79,7 @@ package final class ReplayStore: Sendable {
 
     deinit {
         if processID == System.processID { compactor.withLock { $0 }?.cancel() }
-        groupCommit.abandon()
+        groupCommit.requestClose()
     }
 
     // MARK: Opening
@@ -107,7 +107,9 @@ package final class ReplayStore: Sendable {
             (waiting: CheckedContinuation<Result<(ReplayStore, Value), HoldfastError>, Never>) in
             do throws(SystemError) {
                 try startThread(name: "holdfast-writer") {
-                    runWriter(path, opening, cluster, options, prepare) { waiting.resume(returning: $0) }
+                    runWriter(at: path, opening: opening, replicaOf: cluster, options: options, prepare: prepare) {
+                        waiting.resume(returning: $0)
+                    }
                 }
             } catch {
                 waiting.resume(returning: .failure(HoldfastError(error)))
@@ -118,69 +120,91 @@ package final class ReplayStore: Sendable {
 
     /// Runs the writer thread, from opening the store to closing it.
     private static func runWriter<Value: Sendable>(
-        _ path: String,
-        _ opening: Opening,
-        _ cluster: [UInt8]?,
-        _ options: StoreOptions,
-        _ prepare: @Sendable (inout StoreTransaction) throws(HoldfastError) -> Value,
-        _ opened: (Result<(ReplayStore, Value), HoldfastError>) -> Void
+        at path: String,
+        opening: Opening,
+        replicaOf cluster: [UInt8]?,
+        options: StoreOptions,
+        prepare: @Sendable (inout StoreTransaction) throws(HoldfastError) -> Value,
+        onOpen: (Result<(ReplayStore, Value), HoldfastError>) -> Void
     ) {
         System.holdBackFileSizeSignal()
         let groupCommit = GroupCommit()
         var directory: StoreDirectory?
         var failure: HoldfastError?
         do throws(HoldfastError) {
-            try serve(groupCommit, path, opening, cluster, options, prepare, &directory, opened)
+            try openAndRun(
+                groupCommit,
+                at: path,
+                opening: opening,
+                replicaOf: cluster,
+                options: options,
+                prepare: prepare,
+                lockedDirectory: &directory,
+                onOpen: onOpen
+            )
         } catch {
             failure = error.at(path)
             // These refusals precede the first commit, and must not make a closed store look crashed.
             let refusals: [HoldfastError.Code] = [
                 .alreadyExists, .backup, .formatTooNew, .invalidConfiguration, .logWentBack, .replicatedStore,
             ]
-            if refusals.contains(error.code) { directory?.noteUnchanged() }
+            if refusals.contains(error.code) { directory?.restoreShutdownRecord() }
         }
-        // `serve` has released its references to the LMDB environment. Close the environment, then unlock the
+        // `openAndRun` has released its references to the LMDB environment. Close the environment, then unlock the
         // directory, and only then report a failure or the close, because the caller may reopen the store at once.
         directory?.closeEnvironment()
         directory = nil
-        if let failure { opened(.failure(failure)) }
-        groupCommit.end()
+        if let failure { onOpen(.failure(failure)) }
+        groupCommit.writerExited()
     }
 
     /// Opens the store, reports this to the caller, and runs transactions until the store is closed.
     ///
     /// Throws when the store cannot be opened.
-    private static func serve<Value: Sendable>(
+    private static func openAndRun<Value: Sendable>(
         _ groupCommit: GroupCommit,
-        _ path: String,
-        _ opening: Opening,
-        _ cluster: [UInt8]?,
-        _ options: StoreOptions,
-        _ prepare: @Sendable (inout StoreTransaction) throws(HoldfastError) -> Value,
-        _ held: inout StoreDirectory?,
-        _ opened: (Result<(ReplayStore, Value), HoldfastError>) -> Void
+        at path: String,
+        opening: Opening,
+        replicaOf cluster: [UInt8]?,
+        options: StoreOptions,
+        prepare: @Sendable (inout StoreTransaction) throws(HoldfastError) -> Value,
+        lockedDirectory: inout StoreDirectory?,
+        onOpen: (Result<(ReplayStore, Value), HoldfastError>) -> Void
     ) throws(HoldfastError) {
         let core: StoreCore
         do {
-            let (prepared, directory) = try prepareCore(path, opening, cluster, options, &held)
+            let (prepared, directory) = try openCore(
+                at: path,
+                opening: opening,
+                replicaOf: cluster,
+                options: options,
+                lockedDirectory: &lockedDirectory
+            )
             core = prepared
             let value: Value
             do throws(HoldfastError) {
-                value = try runFirst(core, wasClosed: directory.saysClosed, prepare)
-                if case .new = opening { try syncNames(path) }
-                try directory.noteStore()
+                value = try runOpeningTransaction(core, wasClosed: directory.recordsCleanShutdown, prepare)
+                if case .new = opening { try syncDirectoryEntries(path) }
+                try directory.recordStoreExists()
             } catch {
                 // If creating the store failed, remove the data file, even if its first commit succeeded.
                 if case .new = opening { try? FileSystem.remove(path + "/" + DataFile.name) }
                 // Damage is found before anything is written, so the reserved space can be released. That is not safe
                 // after a failed commit, when the required length of the file is unknown.
-                if case .existing = opening, error.code == .damaged { core.space.undo() }
+                if case .existing = opening, error.code == .damaged { core.space.undoPreallocation() }
                 throw error
             }
-            core.ended(committed: true)
+            core.endTransaction(committed: true)
             core.publish()
             let open = Opened(environment: core.environment, directory: directory)
-            opened(.success((ReplayStore(path, core, options, groupCommit, open), value)))
+            onOpen(
+                .success(
+                    (
+                        ReplayStore(path: path, core: core, options: options, groupCommit: groupCommit, opened: open),
+                        value
+                    )
+                )
+            )
         }
         Transactor.run(groupCommit, core)
         FaultPoint.reach(.close)
@@ -189,12 +213,12 @@ package final class ReplayStore: Sendable {
         guard groupCommit.staged.withLock({ $0.poison == nil }) else {
             // Wait for a running background checkpoint, so that the directory is unlocked only when nothing writes to
             // it.
-            try? core.running?.wait()
+            try? core.backgroundCheckpoint?.wait()
             return
         }
-        if core.end() {
+        if core.writeFinalCheckpoint() {
             core.space.close()
-            held?.noteClosed()
+            lockedDirectory?.recordCleanShutdown()
         }
     }
 
@@ -202,26 +226,26 @@ package final class ReplayStore: Sendable {
     ///
     /// If the previous process did not close the store, its last commit may exist only in the page cache, and after a
     /// failed fsync it may never reach the disk. In that case the function commits even if nothing has changed.
-    private static func runFirst<Value>(
+    private static func runOpeningTransaction<Value>(
         _ core: StoreCore,
         wasClosed: Bool,
         _ prepare: (inout StoreTransaction) throws(HoldfastError) -> Value
     ) throws(HoldfastError) -> Value {
         core.wasClosed = wasClosed
         var transaction = StoreTransaction(core)
-        if !core.rows.has(.superblock) { transaction.makeTables() }
+        if !core.rows.has(.superblock) { transaction.createTables() }
         let value = try prepare(&transaction)
         if let failure = core.failure { throw failure }
-        guard core.changes > 0 || !wasClosed || core.isAhead else {
+        guard core.changeCount > 0 || !wasClosed || core.hasUncheckpointedChanges else {
             // The data file is complete and synced, so any journal files are obsolete and can be removed. This would
             // not be safe after an unclean shutdown, when the commit that made them obsolete may exist only in the page
             // cache.
             core.journal.remove()
             return value
         }
-        core.space.makeRoomToRemove()
-        core.superblockChanged = core.superblockChanged || core.changes == 0
-        try transaction.finish()
+        core.space.reserveSpaceForRemoval()
+        core.superblockChanged = core.superblockChanged || core.changeCount == 0
+        try transaction.prepareCommit()
         do throws(StoreCore.PersistFailure) {
             try core.checkpoint(keepsJournal: false)
         } catch {
@@ -232,7 +256,7 @@ package final class ReplayStore: Sendable {
 
     /// Syncs a new store's directory and its parent, so that the directory entries of the store and its files are
     /// durable.
-    private static func syncNames(_ path: String) throws(HoldfastError) {
+    private static func syncDirectoryEntries(_ path: String) throws(HoldfastError) {
         try system { () throws(SystemError) in try FileSystem.syncDirectory(path) }
         FaultPoint.reach(.namesSync)
         try system { () throws(SystemError) in try FileSystem.syncName(of: path) }
@@ -250,7 +274,7 @@ package final class ReplayStore: Sendable {
         compactor.withLock { $0 }?.cancel()
         await groupCommit.close()
         // Running reads hold the environment, so wait for them.
-        await withCheckedContinuation { waiting in readers.async(flags: .barrier) { waiting.resume() } }
+        await withCheckedContinuation { waiting in readQueue.async(flags: .barrier) { waiting.resume() } }
         opened.withLock { opened in
             opened?.directory.closeEnvironment()
             opened = nil
@@ -370,9 +394,9 @@ package final class ReplayStore: Sendable {
         let outcome = Lock<Result<Value, HoldfastError>?>(nil)
         let failure = await withCheckedContinuation { (waiting: CheckedContinuation<HoldfastError?, Never>) in
             let control = GroupCommit.Control(
-                puts: puts,
+                valueSizes: puts,
                 run: { transaction in
-                    let before = transaction.core.changes
+                    let before = transaction.core.changeCount
                     do throws(HoldfastError) {
                         let value = try body(&transaction)
                         outcome.withLock { $0 = .success(value) }
@@ -380,10 +404,10 @@ package final class ReplayStore: Sendable {
                     } catch {
                         // An error after the first change would leave a partial update, so it aborts the whole
                         // transaction.
-                        return transaction.core.changes == before ? error : transaction.failed(error)
+                        return transaction.core.changeCount == before ? error : transaction.abort(with: error)
                     }
                 },
-                end: { waiting.resume(returning: $0) }
+                complete: { waiting.resume(returning: $0) }
             )
             if let error = groupCommit.submit(bytes: isShort ? 0 : .max, { $0.controls.append(control) }) {
                 waiting.resume(returning: error)
@@ -404,9 +428,9 @@ package final class ReplayStore: Sendable {
         try checkUsable()
         let error = await withCheckedContinuation { (waiting: CheckedContinuation<HoldfastError?, Never>) in
             let control = GroupCommit.Control(
-                isCheckpoint: true,
+                forcesCheckpoint: true,
                 run: { _ in nil },
-                end: { waiting.resume(returning: $0) }
+                complete: { waiting.resume(returning: $0) }
             )
             if let error = groupCommit.submit(bytes: .max, { $0.controls.append(control) }) {
                 waiting.resume(returning: error)
@@ -418,10 +442,12 @@ package final class ReplayStore: Sendable {
 
 extension StoreTransaction {
     /// Creates the tables and the superblock of a new store.
-    fileprivate mutating func makeTables() {
-        for table in [Table.superblock, .regions, .controller, .history, .lost, .dictionaries, .raft] { make(table) }
+    fileprivate mutating func createTables() {
+        for table in [Table.superblock, .regions, .controller, .history, .lost, .dictionaries, .raft] {
+            createTable(table)
+        }
         core.superblockChanged = true
-        core.changes += 1
+        core.changeCount += 1
         FaultPoint.reach(.tablesMake)
     }
 }

@@ -224,7 +224,7 @@ private func queue(_ controller: RegionFailoverController) async throws -> Queue
             try await controller.store.transact { (transaction) throws(HoldfastError) in
                 try transaction.put([255], key: Key.replaySettings(region), in: .controller)
                 // Wake every task that waits for the queue.
-                transaction.change(try transaction.queue(region))
+                transaction.markDirty(try transaction.queue(region))
             }
             let start = time.elapsedMilliseconds
             try await time.advance { time.elapsedMilliseconds - start > 600_000 }

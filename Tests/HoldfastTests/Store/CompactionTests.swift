@@ -46,7 +46,7 @@ import Testing
         let batch = try #require(try await batches.next())
         let (file, commit) = (try FileSystem.identity(of: data), try DataFile.inspect(data).newestMeta().transaction)
         try await compact(deployment)
-        #expect(try FileSystem.identity(of: data) != file && controller.store.files.gone == nil)
+        #expect(try FileSystem.identity(of: data) != file && controller.store.files.missingFileError == nil)
         #expect(try DataFile.inspect(data).newestMeta().transaction > commit)
         #expect(try FileLock.isHeld(data))
         #expect(try File.openAnnounced(data).permissions() == 0o660)

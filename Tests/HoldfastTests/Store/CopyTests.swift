@@ -138,7 +138,7 @@ import Testing
         try await controller.append([Noise.write(4, 20)], to: region)
 
         // A reader that a writer has overtaken in this way gets the state before the large write.
-        let memtable = try JournalRecords.memtable(try #require(note), in: path, besideWriter: true).memtable
+        let memtable = try JournalRecords.replay(try #require(note), in: path, besideWriter: true).memtable
         #expect(memtable.transaction == last)
 
         let copy = deployment.directory.appending("copy")

@@ -28,7 +28,7 @@ import Testing
                 #expect(last != nil || rows[number] != nil, "a row is removed that never was")
                 rows[number] = last
             }
-            seen.noteStored()
+            seen.markClean()
             var ranges: [Number: UInt64] = [:]
             seen.forEachRange { ranges[Number(incarnation: $0, sequence: $1)] = $2 }
             #expect(rows == ranges)

@@ -96,7 +96,7 @@ import Testing
     @Test("a transaction without changed rows leaves a journal that can be read") func noRows() async throws {
         let deployment = try await deployment()
         try await deployment.controller.append([write(1)], to: region)
-        for _ in 0..<3 { try await deployment.controller.store.transact { $0.core.changes += 1 } }
+        for _ in 0..<3 { try await deployment.controller.store.transact { $0.core.changeCount += 1 } }
         let copy = deployment.directory.appending("crashed")
         try copyCrashed(deployment.path, to: copy)
         let controller = try await open(copy)
@@ -117,7 +117,7 @@ import Testing
         add(1)
         #expect(keys(above: 7) == [1])
         #expect(keys(above: 8) == nil, "a checkpoint was just written, and its new table is not known yet")
-        catalog.beginLater(catalog.present.memtable)
+        catalog.beginBackgroundCheckpoint(catalog.currentMemtables.memtable)
         add(2)
         #expect(keys(above: 7) == [1, 2])
         #expect(keys(above: 8) == [2], "the running checkpoint was just written")

@@ -169,7 +169,7 @@ private struct ModelRun {
 
     private func searchByHalves() async throws {
         try await controller.store.transact { (transaction) throws(HoldfastError) in
-            for queue in transaction.core.queues.values { queue.waiting.readEntriesMax = 0 }
+            for queue in transaction.core.queues.values { queue.undelivered.readEntriesMax = 0 }
         }
     }
 

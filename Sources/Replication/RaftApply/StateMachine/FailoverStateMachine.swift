@@ -43,8 +43,9 @@ public final class FailoverStateMachine: OnDiskStateMachine {
     /// Opens the replica in the directory at `path`, or creates an empty one there.
     ///
     /// If the replica is marked as needing a snapshot, or if its store is damaged, that store is set aside in the
-    /// directory, and the replica starts empty. With a ``ReplicatedLog``, prefer ``open(at:cluster:log:replica:options:)``,
-    /// which first checks that the state can be rebuilt. After no state had a majority, both throw `digestMismatch`.
+    /// directory, and the replica starts empty. With a ``ReplicatedLog``, prefer
+    /// ``open(at:cluster:log:replica:options:)``, which first checks that the state can be rebuilt. After no state had
+    /// a majority, both throw `digestMismatch`.
     ///
     /// - Parameters:
     ///   - path: The replica's directory; its parent must exist.
@@ -381,7 +382,7 @@ private struct Batch: Sendable {
     /// That thread may be an event loop. Only appends qualify, because the size of any other command says nothing about
     /// its cost: a few bytes can empty a long queue.
     private var isShort: Bool {
-        bytes < AppendCall.shortBytesMax && entries.allSatisfy { Self.isAppend($0.envelope) }
+        bytes < AppendCall.inlineBytesMax && entries.allSatisfy { Self.isAppend($0.envelope) }
     }
 
     /// The bytes that an entry may add to the store.

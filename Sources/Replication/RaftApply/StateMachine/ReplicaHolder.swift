@@ -72,7 +72,7 @@ final class ReplicaHolder: Sendable {
             for item in items {
                 results.append(try state.execute(item.entry, item.envelope, digest: item.digest, &transaction))
             }
-            transaction.touch()
+            transaction.forceCommit()
             try state.store(&transaction)
             return results
         }

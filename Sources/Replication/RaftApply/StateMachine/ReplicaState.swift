@@ -62,7 +62,7 @@ struct ReplicaState: Sendable {
 
     /// Writes the applied index and the changed sessions, in the same transaction as the effects of the entries.
     mutating func store(_ transaction: inout StoreTransaction) throws(HoldfastError) {
-        try transaction.storeAllSingles()
+        try transaction.flushAllSingleWrites()
         try sessions.store(&transaction)
         (applied.sum, applied.stagedBytes) = (sessions.sum, sessions.stagedBytes)
         try transaction.put(applied.encoded(), key: RaftRows.appliedKey, in: .raft)
@@ -90,7 +90,7 @@ struct ReplicaState: Sendable {
             result = AppliedEntry(index: entry.index, id: nil, outcome: .executed([]))
         } else {
             // A command must see the same queues on each replica, wherever its transaction began.
-            try transaction.storeAllSingles()
+            try transaction.flushAllSingleWrites()
             let outcome = try outcome(of: envelope, at: entry.index, digest, &transaction)
             result = AppliedEntry(index: entry.index, id: envelope.id, outcome: outcome)
         }

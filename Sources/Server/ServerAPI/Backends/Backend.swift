@@ -45,7 +45,7 @@ extension Backend {
     var time: Timestamp { replicated?.replica.stateMachine.time ?? target?.now ?? Timestamp(milliseconds: 0) }
 
     /// Why the store takes no changes: it has stopped, or its files were removed, renamed or replaced.
-    var defect: HoldfastError? { failure ?? target?.store.files.gone }
+    var defect: HoldfastError? { failure ?? target?.store.files.missingFileError }
 
     /// Why the store would reject an ordinary append to any queue; nil if it would not.
     func refusal() async -> HoldfastError? {

@@ -61,8 +61,8 @@ extension Route {
             do throws(HoldfastError) {
                 try await store.writeSnapshot(to: scratch.path + "/backup", as: .backup(now))
             } catch {
-                throw error.whereFull(
-                    FileSystem.parent(of: scratch.path),
+                throw error.rewordingDiskFull(
+                    in: FileSystem.parent(of: scratch.path),
                     "The node has no room for its temporary copy of the store, so no backup was made. Free space "
                         + "there, or run 'holdfast backup' on that machine with the store's directory."
                 )

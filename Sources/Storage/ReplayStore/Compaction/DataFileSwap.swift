@@ -28,18 +28,18 @@ struct DataFileSwap {
         let began = System.elapsedMilliseconds
         try store.checkUsable()
         guard try !isReadElsewhere(), try hasRoomForCopy() else { return false }
-        core.journal.makeWay()
-        defer { core.journal.resume() }
+        core.journal.scheduleRemoval()
+        defer { core.journal.scheduleCreation() }
         try transactor.forceCheckpoint()
         // Retiring the journal takes two commits, and a full disk can leave the second one pending.
-        guard !core.isAhead else { return false }
-        let pages = try core.stored.pageBytes()
+        guard !core.hasUncheckpointedChanges else { return false }
+        let pages = try core.checkpointedRows.pageBytes()
         let isReplaced = Result { () throws(HoldfastError) in try replace(liveBytes: Int64(pages.live)) }
         if case .failure(let error) = isReplaced, error.code == .poisoned { throw error }
         try? FileSystem.remove(copyPath)
         core.space.replenish()
         guard try isReplaced.get() else { return false }
-        core.copies.restart()
+        core.copyWatch.restart()
         store.groupCommit.spaceRefusal.withLock { $0 = nil }
         store.groupCommit.hasRunOutOfSpace.withLock { $0 = false }
         store.options.logger.info(
@@ -53,13 +53,13 @@ struct DataFileSwap {
     }
 
     private func isReadElsewhere() throws(HoldfastError) -> Bool {
-        if core.copies.isCopying() || waitsForReaders && core.copies.hasReaders { return true }
+        if core.copyWatch.isCopying() || waitsForReaders && core.copyWatch.hasReaders { return true }
         return try system { () throws(SystemError) in try core.environment.isOpenElsewhere(in: store.files.directory) }
     }
 
     /// Returns false if a new backlog has made the store too large; throws `full` if the disk has no room for a copy.
     private func hasRoomForCopy() throws(HoldfastError) -> Bool {
-        let liveBytes = try core.stored.pageBytes().live
+        let liveBytes = try core.checkpointedRows.pageBytes().live
         guard liveBytes <= CompactionTrigger.liveBytesMax else { return false }
         let needed = Int64(liveBytes) + Self.marginBytes
         guard needed - core.journal.diskBytes > core.space.bytesForCopy else { return true }
@@ -80,7 +80,7 @@ struct DataFileSwap {
         let parent = try system { () throws(SystemError) in try File(store.files.directory, O_RDONLY | O_DIRECTORY) }
         let isReplaced = try store.opened.withLock { (opened) throws(HoldfastError) in
             guard let directory = opened?.directory, waitForReads(), try !isReadElsewhere() else { return false }
-            if let gone = store.files.gone { throw gone }
+            if let gone = store.files.missingFileError { throw gone }
             try system { () throws(SystemError) in try directory.replaceDataFile(of: store.files, with: copy) }
             FaultPoint.reach(.swapRename)
             do throws(HoldfastError) {
@@ -105,7 +105,7 @@ struct DataFileSwap {
             throw store.groupCommit.poison(HoldfastError(error), store.options.logger)
         }
         FaultPoint.reach(.swapSync)
-        release(core.space.adopt(copy))
+        release(core.space.switchDataFile(to: copy))
         return true
     }
 
@@ -125,6 +125,6 @@ struct DataFileSwap {
         let hasRoom = core.space.bytesForCopy > 2 * StoreLimits.fanOutBytesMax
         guard hasRoom, !store.groupCommit.hasRunOutOfSpace.withLock({ $0 }) else { return }
         let kept = Lock<File?>(old)
-        store.readers.async { _ = kept.withLock { $0.take() } }
+        store.readQueue.async { _ = kept.withLock { $0.take() } }
     }
 }

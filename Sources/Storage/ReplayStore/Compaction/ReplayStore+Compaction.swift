@@ -79,7 +79,7 @@ extension ReplayStore {
         // A quota or a limit of the process does not show in the free space of the file system.
         let isFull = groupCommit.hasRunOutOfSpace.withLock { $0 }
         return await withCheckedContinuation { [path = files.path] waiting in
-            readers.async {
+            readQueue.async {
                 let freeBytes = isFull ? 0 : (try? FileSystem.freeBytes(at: path)) ?? .max
                 waiting.resume(returning: (UInt64((try? FileSystem.size(of: path)) ?? 0), freeBytes))
             }
@@ -99,7 +99,7 @@ extension ReplayStore {
         try await read { [path = files.path] (_) throws(HoldfastError) in try CompactCopy.prepareSource(path) }
         let result = await withCheckedContinuation {
             (waiting: CheckedContinuation<Result<Bool, HoldfastError>, Never>) in
-            var control = GroupCommit.Control(run: { _ in nil }, end: { _ in })
+            var control = GroupCommit.Control(run: { _ in nil }, complete: { _ in })
             control.afterBatch = { transactor in
                 let swap = DataFileSwap(store: self, transactor: transactor, waitsForReaders: waitsForReaders)
                 waiting.resume(returning: Result { () throws(HoldfastError) in try swap.run() })

@@ -35,13 +35,13 @@ struct CopyWatch {
     private static let speedMin: UInt64 = 20 << 20
 
     /// Starts watching the store's directory for files being opened and closed, unless it is watched already.
-    mutating func begin() { events = events ?? DirectoryEvents(directory, counting: DataFile.name) }
+    mutating func startWatching() { events = events ?? DirectoryEvents(directory, counting: DataFile.name) }
 
     /// Discards the events that this process caused by opening the journal's files.
-    mutating func forget() { readEvents(ignoringJournal: true) }
+    mutating func discardOwnEvents() { readEvents(ignoringJournal: true) }
 
     /// Releases the pages that are pinned for a copy, when the disk is full; returns false if none were pinned.
-    mutating func giveWay() -> Bool {
+    mutating func releasePinnedPages() -> Bool {
         defer { (pin, deadline) = (nil, 0) }
         return pin != nil
     }
@@ -57,7 +57,7 @@ struct CopyWatch {
     mutating func isCopying() -> Bool {
         if events == nil {
             checkpoints += 1
-            if checkpoints == 4 { begin() }
+            if checkpoints == 4 { startWatching() }
         }
         readEvents(ignoringJournal: false)
         let now = System.monotonicNanoseconds
@@ -79,7 +79,7 @@ struct CopyWatch {
     /// Watches the file that has replaced the data file.
     mutating func restart() {
         self = CopyWatch(directory, environment)
-        begin()
+        startWatching()
     }
 
     private mutating func readEvents(ignoringJournal: Bool) {
@@ -90,7 +90,7 @@ struct CopyWatch {
         }
         let (now, openings) = (System.monotonicNanoseconds, readers.foreignOpenings)
         for event in new where !ignoringJournal || !FileReaders.isJournal(event.name) {
-            if readers.take(event, isCopying: now < gapEnd) { gapEnd = now + Self.second }
+            if readers.recordEvent(event, isCopying: now < gapEnd) { gapEnd = now + Self.second }
         }
         guard readers.foreignOpenings > openings else { return }
         let bytes = UInt64((try? environment.usedBytes()) ?? 0)
@@ -119,7 +119,7 @@ private struct FileReaders {
 
     /// Updates the counts for one open or close event, and returns whether the event indicates a copy that may continue
     /// with another file.
-    mutating func take(_ event: DirectoryEvents.Event, isCopying: Bool) -> Bool {
+    mutating func recordEvent(_ event: DirectoryEvents.Event, isCopying: Bool) -> Bool {
         defer { last = (last.1, event) }
         switch event {
         case Self.dataOpened: (foreign, foreignOpenings) = (foreign + 1, foreignOpenings + 1)

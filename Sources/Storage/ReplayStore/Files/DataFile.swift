@@ -49,7 +49,7 @@ package enum DataFile {
             return (pages: pages, newest: newest)
         }
         if case .success(let found) = looked, found.newest.transaction > 0 { return found }
-        guard try !isUnmade(file) else {
+        guard try !isUninitialised(file) else {
             throw HoldfastError(
                 code: .notFound,
                 message:
@@ -58,7 +58,7 @@ package enum DataFile {
         }
         switch looked {
         case .success(let found): return found
-        case .failure(let error): throw refusal(error, path)
+        case .failure(let error): throw damageError(error, path: path)
         }
     }
 
@@ -94,7 +94,7 @@ package enum DataFile {
     ///
     /// LMDB writes both meta pages in one system call, so a crash can leave them partly written. They are synced before
     /// any later page is written. Space that is preallocated before the first commit reads as zeros.
-    package static func isUnmade(_ file: File) throws(HoldfastError) -> Bool {
+    package static func isUninitialised(_ file: File) throws(HoldfastError) -> Bool {
         let isVacant = try system { () throws(SystemError) in
             let (size, piece) = (try file.size(), Int64(1 << 20))
             guard size <= 64 << 20 else { return false }
@@ -160,7 +160,7 @@ package enum DataFile {
             }
             if let finding { throw PageError(finding.what, page: finding.page) }
         } catch {
-            throw refusal(error, file.file.path)
+            throw damageError(error, path: file.file.path)
         }
     }
 
@@ -174,7 +174,7 @@ package enum DataFile {
     /// The maximum number of attempts when a writer changes the file during the check.
     private static let proofsMax = 4
 
-    private static func refusal(_ error: PageError, _ path: String) -> HoldfastError {
+    private static func damageError(_ error: PageError, path: String) -> HoldfastError {
         guard error.system == nil else { return HoldfastError(error) }
         return HoldfastError(
             code: .damaged,

@@ -6,7 +6,7 @@ package import Platform
 /// The data file belongs to a queue store or to a receiver's store. If the LOCK file is deleted, a second process can
 /// create and lock a new one. Each process would then write according to its own in-memory state, so the first must
 /// stop. This type detects a moved or replaced file unless the original is put back. In that case, a commit by the
-/// other process is still detected by its transaction number and reported as ``foreignWriter``.
+/// other process is still detected by its transaction number and reported as ``foreignWriterError``.
 package struct OpenFiles: Sendable {
     /// The absolute path of the data file.
     package let path: String
@@ -50,7 +50,7 @@ package struct OpenFiles: Sendable {
     package var lockHasLeft: Bool { lockIdentity.map { FileSystem.hasLeft(directory + "LOCK", $0) } ?? false }
 
     /// The error to reject changes with if the files were moved, replaced or removed; otherwise nil.
-    package var gone: HoldfastError? {
+    package var missingFileError: HoldfastError? {
         let (what, kept) = words
         if hasLeft {
             return HoldfastError(
@@ -74,7 +74,7 @@ package struct OpenFiles: Sendable {
 
     /// The error to throw when LMDB's transaction number has skipped ahead, which means that another process has
     /// committed to the data file.
-    package var foreignWriter: HoldfastError {
+    package var foreignWriterError: HoldfastError {
         HoldfastError(
             code: .inUse,
             message:
@@ -117,7 +117,7 @@ struct OpenFilesWatch {
     }
 
     /// Records that all files were found at their paths after a call to ``isUnchanged()``.
-    mutating func noteFound() {
+    mutating func markVerified() {
         let isOld = seen.map { System.wallMilliseconds * 1_000_000 - $0 > Self.tickNanoseconds } ?? false
         (changed, foundNanoseconds) = (isOld ? seen : nil, System.monotonicNanoseconds)
     }

@@ -21,13 +21,13 @@ package final class StoreDirectory: Sendable {
     }
 
     /// Directories and data files that this process has open, by identity, since one file can have several paths.
-    private static let open = Lock<Set<FileIdentity>>([])
+    private static let openIdentities = Lock<Set<FileIdentity>>([])
 
     private init(path: String, _ directory: File, _ identity: FileIdentity, _ locks: StoreReservation.Locks) {
         self.path = path
         self.directory = directory
         self.identity = identity
-        if let data = locks.data?.identity { _ = Self.open.withLock { $0.insert(data) } }
+        if let data = locks.data?.identity { _ = Self.openIdentities.withLock { $0.insert(data) } }
         held = Lock(Held(environment: nil, data: locks.data, lock: locks.directory))
     }
 
@@ -36,11 +36,11 @@ package final class StoreDirectory: Sendable {
             held.environment = nil
             // Unregister the data file before closing it, because the system can reuse the inode number of a deleted
             // file at once.
-            if let data = held.data?.identity { _ = Self.open.withLock { $0.remove(data) } }
+            if let data = held.data?.identity { _ = Self.openIdentities.withLock { $0.remove(data) } }
             held.data = nil
             held.lock = nil
         }
-        _ = Self.open.withLock { $0.remove(identity) }
+        _ = Self.openIdentities.withLock { $0.remove(identity) }
     }
 
     /// Locks the directory, and refuses file systems where locks or mapped memory are not reliable.
@@ -48,7 +48,7 @@ package final class StoreDirectory: Sendable {
     /// `data`: The name of the data file; a new LOCK file gets the same owner.
     /// `allowsNetwork`: Whether to accept a network file system, as for a copy that will not be modified.
     /// `warn`: Called with a message about a file system that is accepted but may cause problems.
-    package static func hold(
+    package static func lock(
         _ path: String,
         data: String = DataFile.name,
         allowsNetwork: Bool = false,
@@ -77,9 +77,9 @@ package final class StoreDirectory: Sendable {
             let directory = try File(path, O_RDONLY | O_DIRECTORY)
             return (directory, try directory.identity())
         }
-        guard open.withLock({ $0.insert(identity).inserted }) else { throw alreadyOpen.at(path) }
+        guard openIdentities.withLock({ $0.insert(identity).inserted }) else { throw alreadyOpen.at(path) }
         do throws(HoldfastError) {
-            if let locks = StoreReservation.take(identity) {
+            if let locks = StoreReservation.takeLocks(for: identity) {
                 return StoreDirectory(path: path, directory, identity, locks)
             }
             let attempt = try system { () throws(SystemError) in
@@ -98,7 +98,7 @@ package final class StoreDirectory: Sendable {
                 )
             }
         } catch {
-            _ = open.withLock { $0.remove(identity) }
+            _ = openIdentities.withLock { $0.remove(identity) }
             throw error.at(path)
         }
     }
@@ -106,7 +106,7 @@ package final class StoreDirectory: Sendable {
     /// Refuses a directory that this process has open: LMDB loses its own lock when one process opens a file twice.
     static func checkNotOpenHere(_ path: String) throws(HoldfastError) {
         let identity = try system { () throws(SystemError) in try FileSystem.identity(of: path) }
-        guard !open.withLock({ $0.contains(identity) }) else { throw alreadyOpen }
+        guard !openIdentities.withLock({ $0.contains(identity) }) else { throw alreadyOpen }
     }
 
     private static let alreadyOpen = HoldfastError(
@@ -119,7 +119,7 @@ package final class StoreDirectory: Sendable {
     /// Whether the last process that wrote to the store closed it cleanly; also true if the LOCK file does not say.
     package var wasClosed: Bool { held.withLock { $0.lock?.wasClosed ?? false } }
     /// Whether the LOCK file explicitly records that the last process closed the store cleanly.
-    var saysClosed: Bool { held.withLock { $0.lock?.saysClosed ?? false } }
+    var recordsCleanShutdown: Bool { held.withLock { $0.lock?.saysClosed ?? false } }
 
     /// Whether this process created the directory's LOCK file.
     package var isLockNew: Bool { held.withLock { $0.lock?.isNew ?? false } }
@@ -131,7 +131,7 @@ package final class StoreDirectory: Sendable {
     ///
     /// - Throws: `inUse` if another process has the file open, `alreadyOpen` if this process has it open, and
     ///   `invalidConfiguration` for a symbolic link.
-    package func take(_ data: String) throws(HoldfastError) {
+    package func lockDataFile(_ data: String) throws(HoldfastError) {
         // If this process waited for the store through `StoreReservation`, it already holds the data file's lock.
         if let own = held.withLock({ $0.data?.identity }), !FileSystem.hasLeft(data, own) { return }
         let attempt: FileLock.Attempt
@@ -139,15 +139,15 @@ package final class StoreDirectory: Sendable {
             attempt = try FileLock.attempt(data, beside: data)
         } catch {
             guard error.number == ELOOP else { throw HoldfastError(error).at(path) }
-            throw HoldfastError.isLink(data).at(path)
+            throw HoldfastError.symbolicLink(data).at(path)
         }
         switch attempt {
         case .held(let lock):
-            _ = Self.open.withLock { $0.insert(lock.identity) }
+            _ = Self.openIdentities.withLock { $0.insert(lock.identity) }
             held.withLock { $0.data = lock }
         case .busy(let file):
             let identity = try system { () throws(SystemError) in try file.identity() }
-            let isHere = Self.open.withLock { $0.contains(identity) }
+            let isHere = Self.openIdentities.withLock { $0.contains(identity) }
             throw HoldfastError(
                 code: isHere ? .alreadyOpen : .inUse,
                 message:
@@ -165,24 +165,24 @@ package final class StoreDirectory: Sendable {
         }
         try files.replaceDataFile(with: copy)
         let old = held.withLock { exchange(&$0.data, with: lock) }
-        Self.open.withLock { open in
+        Self.openIdentities.withLock { open in
             if let old { open.remove(old.identity) }
             open.insert(lock.identity)
         }
     }
 
     /// Notes in the LOCK file that the directory has a complete store.
-    package func noteStore() throws(HoldfastError) {
+    package func recordStoreExists() throws(HoldfastError) {
         guard let lock = held.withLock({ $0.lock }) else { return }
         try system { () throws(SystemError) in try lock.noteStore() }
         FaultPoint.reach(.storeNote)
     }
 
     /// Records a clean shutdown in the LOCK file, so that the next open does not have to verify every leaf.
-    package func noteClosed() { held.withLock { try? $0.lock?.noteClosed() } }
+    package func recordCleanShutdown() { held.withLock { try? $0.lock?.noteClosed() } }
 
     /// Restores the LOCK file's record of a clean shutdown, which locking has erased, if the store was not changed.
-    package func noteUnchanged() { if saysClosed { noteClosed() } }
+    package func restoreShutdownRecord() { if recordsCleanShutdown { recordCleanShutdown() } }
 
     /// Rejects a data file with damage that could crash the process inside LMDB.
     ///
@@ -204,15 +204,15 @@ package final class StoreDirectory: Sendable {
             let size = try system { () throws(SystemError) in try File(regular: data, O_RDONLY).size() }
             if size > 0 { try verify(data) }
         }
-        try take(data)
+        try lockDataFile(data)
         try removeLeftovers()
         let reserve = path + "/" + DataFile.reserveName
-        guard !FileSystem.isLink(reserve) else { throw HoldfastError.isLink(beside: reserve).at(path) }
+        guard !FileSystem.isLink(reserve) else { throw HoldfastError.symbolicLink(beside: reserve).at(path) }
         do throws(SystemError) {
             try Self.makeLockFile(path + "/lock.mdb", beside: data)
         } catch {
             guard error.number == ELOOP else { throw HoldfastError(error).at(path) }
-            throw HoldfastError.isLink(beside: path + "/lock.mdb").at(path)
+            throw HoldfastError.symbolicLink(beside: path + "/lock.mdb").at(path)
         }
         FaultPoint.reach(.lockFileMake)
         let environment = try engine { () throws(LMDBError) in
@@ -256,7 +256,7 @@ package final class StoreDirectory: Sendable {
     /// This is needed after the data file was replaced. While a process still has the old file open, LMDB keeps using
     /// the table, and the next commit would take its number from there. Holdfast corrects the number when it opens a
     /// store for writing; other programs do not.
-    package func alignReaders() {
+    package func resetReaderTableTransaction() {
         guard FileSystem.exists(path + "/lock.mdb") else { return }
         _ = try? Environment(
             path: path,
@@ -296,7 +296,7 @@ extension HoldfastError {
     /// The error for a data file that is a symbolic link.
     ///
     /// Such a file is refused for writing, and for reads that need an entry in LMDB's reader table.
-    package static func isLink(_ data: String) -> Self {
+    package static func symbolicLink(_ data: String) -> Self {
         var error = Self(
             code: .invalidConfiguration,
             message:
@@ -308,7 +308,7 @@ extension HoldfastError {
     }
 
     /// The error for a symbolic link in place of `reserve` or LMDB's lock file, since its target would be overwritten.
-    package static func isLink(beside file: String) -> Self {
+    package static func symbolicLink(beside file: String) -> Self {
         let name = file.split(separator: "/").last.map(String.init) ?? file
         var error = Self(
             code: .invalidConfiguration,

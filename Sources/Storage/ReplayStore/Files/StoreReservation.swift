@@ -19,7 +19,7 @@ package enum StoreReservation {
     ///
     /// - Returns: Whether this process has the locks.
     @discardableResult
-    package static func make(_ path: String, _ patience: LockWait) throws(HoldfastError) -> Bool {
+    package static func acquire(_ path: String, _ patience: LockWait) throws(HoldfastError) -> Bool {
         try DataFile.checkLibrary()
         let data = path + "/" + DataFile.name
         let locks = try system { () throws(SystemError) -> Locks? in
@@ -34,7 +34,7 @@ package enum StoreReservation {
         return true
     }
 
-    /// Removes and returns the locks that ``make(_:_:)`` acquired for the directory with this identity; nil if there
+    /// Removes and returns the locks that ``acquire(_:_:)`` acquired for the directory with this identity; nil if there
     /// are none.
-    static func take(_ identity: FileIdentity) -> Locks? { kept.withLock { $0.removeValue(forKey: identity) } }
+    static func takeLocks(for identity: FileIdentity) -> Locks? { kept.withLock { $0.removeValue(forKey: identity) } }
 }

@@ -120,7 +120,7 @@ extension StoreView {
             var excess = StoreTransaction.Excess(of: region, in: rows, total: total) {
                 isLocal ? $0.storedBytes : $0.rawBytes
             }
-            excess.before = StoreTransaction.cutoff(row, clock, now: now)
+            excess.before = StoreTransaction.expiryCutoff(row, clock, now: now)
             let estimate = try estimate(excess, region, row, decode)
             if estimate != .nothing { estimates[region] = estimate }
         }

@@ -11,7 +11,7 @@ package enum JournalRecords {
     /// numbers, which keeps the snapshot consistent.
     ///
     /// - Throws: `damaged` if a record is damaged, a file is missing, or the data file is older than the journal.
-    static func memtable(
+    static func replay(
         _ note: JournalMetadata,
         in directory: String,
         besideWriter: Bool
@@ -41,24 +41,27 @@ package enum JournalRecords {
         } catch {
             switch error as? JournalError {
             case .system(let error): throw HoldfastError(error)
-            case .missing(let path) where besideWriter: throw .removed(path)
+            case .missing(let path) where besideWriter: throw .journalFileRemoved(path)
             case .missing: throw .incompleteJournal("\(error)", in: directory)
             case .wrongSize(_, let size, let expected) where size < expected:
                 throw .incompleteJournal("\(error)", in: directory)
-            default: throw .journal("\(error)", in: directory)
+            default: throw .unreadableJournal("\(error)", in: directory)
             }
         }
         if let skipped {
             guard !besideWriter else { return (memtable, last) }
-            throw .journal("data.mdb is older than the journal, and lacks transaction \(skipped)", in: directory)
+            throw .unreadableJournal(
+                "data.mdb is older than the journal, and lacks transaction \(skipped)",
+                in: directory
+            )
         }
         switch end {
         case .clean: return (memtable, last)
         case .torn:
             memtable.isUnfinished = true
             return (memtable, last)
-        case .damaged(let damage): throw .journal(damage, in: directory)
-        case .gone(let number): throw .journal("record \(number) is missing", in: directory)
+        case .damaged(let damage): throw .unreadableJournal(damage, in: directory)
+        case .gone(let number): throw .unreadableJournal("record \(number) is missing", in: directory)
         }
     }
 
@@ -79,7 +82,7 @@ package enum JournalRecords {
             id: note?.id.map { JournalID(high: $0.high, low: $0.low) },
             after: note?.record
         ) { mark in
-            commit.map { Int32(bitPattern: mark &- StoreJournal.mark($0)) >= 0 } ?? true
+            commit.map { Int32(bitPattern: mark &- StoreJournal.commitTag($0)) >= 0 } ?? true
         }
         guard let remains else { return ([], []) }
         var (changes, losses) = ([RowChange](), remains.losses.map(\.description))
@@ -96,7 +99,7 @@ package enum JournalRecords {
 
 extension HoldfastError {
     /// The error for a journal file that was removed while a process has the store open.
-    fileprivate static func removed(_ path: String) -> Self {
+    fileprivate static func journalFileRemoved(_ path: String) -> Self {
         HoldfastError(
             code: .inUse,
             message:
@@ -119,13 +122,13 @@ extension HoldfastError {
     }
 
     /// The error for a journal with a damaged record.
-    fileprivate static func journal(_ damage: JournalDamage, in directory: String) -> Self {
+    fileprivate static func unreadableJournal(_ damage: JournalDamage, in directory: String) -> Self {
         let next = damage.next.map { "; the next readable record is \($0)" } ?? "; no later record is readable"
         let place = "at byte \(damage.offset) of '\(damage.path)'"
-        return .journal("record \(damage.number) is damaged, \(place)\(next)", in: directory)
+        return .unreadableJournal("record \(damage.number) is damaged, \(place)\(next)", in: directory)
     }
 
-    fileprivate static func journal(_ what: String, in directory: String) -> Self {
+    fileprivate static func unreadableJournal(_ what: String, in directory: String) -> Self {
         HoldfastError(
             code: .damaged,
             message:

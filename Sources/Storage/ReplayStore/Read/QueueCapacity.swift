@@ -62,7 +62,9 @@ package struct QueueCapacity: Sendable {
             let limit: CapacityLimit = most == row.limits.bytesMax ? .bytes : .totalBytes
             throw Self.full(region, limit, most: most, added: added.bytes, unit: "bytes")
         }
-        if rejects, StoreTransaction.cutoff(row, clock, now: now) != nil { throw StoreTransaction.tooOld(region, row) }
+        if rejects, StoreTransaction.expiryCutoff(row, clock, now: now) != nil {
+            throw StoreTransaction.ageLimitError(region, row)
+        }
     }
 
     private static func full(_ region: RegionID, _ limit: CapacityLimit, most: UInt64, added: UInt64, unit: String)

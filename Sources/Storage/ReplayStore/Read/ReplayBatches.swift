@@ -252,9 +252,9 @@ extension ReplayStore {
             // replica this transaction throws, as does the next command that needs the block.
             let time = now()
             let isRepaired = try await transact { (transaction) throws(HoldfastError) in
-                let before = transaction.core.changes
+                let before = transaction.core.changeCount
                 _ = try transaction.headBlock(of: try transaction.queue(region), now: time, decoding: true)
-                return transaction.core.changes != before
+                return transaction.core.changeCount != before
             }
             guard isRepaired else {
                 throw HoldfastError(

@@ -16,7 +16,7 @@ extension ReplayStore {
         try checkProcess()
         let result = await withCheckedContinuation {
             (waiting: CheckedContinuation<Result<Value, HoldfastError>, Never>) in
-            readers.async { waiting.resume(returning: self.readNow(body)) }
+            readQueue.async { waiting.resume(returning: self.readNow(body)) }
         }
         return try result.get()
     }
@@ -32,7 +32,7 @@ extension ReplayStore {
     ) throws(HoldfastError) -> Value {
         try checkProcess()
         // `sync` runs the read on this thread, but through the `readers` dispatch queue, so that `close` waits for it.
-        return try readers.sync { readNow(body) }.get()
+        return try readQueue.sync { readNow(body) }.get()
     }
 
     private func readNow<Value>(
@@ -390,12 +390,12 @@ extension ReplayStore {
             }
         }
         if let head = try readLoaded(region, entriesMax: entriesMax, bytesMax: bytesMax) { return head }
-        let isFirst = loaded.withLock { $0[region] == nil }
+        let isFirst = prefetched.withLock { $0[region] == nil }
         let (head, loaded) = try await read { (view) throws(HoldfastError) in
             let head = try view.head(of: region, entriesMax: entriesMax, bytesMax: bytesMax, codec)
             return (head, LoadedBlocks(view, head.queue, behind: head.entries.lastPosition, isFirst: isFirst))
         }
-        self.loaded.withLock { $0[region] = loaded }
+        self.prefetched.withLock { $0[region] = loaded }
         return head
     }
 
@@ -406,7 +406,7 @@ extension ReplayStore {
         bytesMax: Int,
         at nanoseconds: UInt64 = System.monotonicNanoseconds
     ) throws(HoldfastError) -> Head? {
-        guard let loaded = loaded.withLock({ $0[region] }), loaded.isValid(at: nanoseconds) else { return nil }
+        guard let loaded = prefetched.withLock({ $0[region] }), loaded.isValid(at: nanoseconds) else { return nil }
         let head = try readHere { (view) throws(HoldfastError) in
             try view.head(of: region, entriesMax: entriesMax, bytesMax: bytesMax, codec, loaded: loaded)
         }

@@ -190,7 +190,7 @@ package final class StoreReader {
     /// has pinned.
     private static func checkOneName(_ path: String) throws(HoldfastError) {
         let data = path + "/" + DataFile.name
-        guard !FileSystem.isLink(data) else { throw .isLink(data) }
+        guard !FileSystem.isLink(data) else { throw .symbolicLink(data) }
         // A locked data file in an unlocked directory indicates a writer elsewhere. Check twice, because a writer in
         // this directory may exit between the two lock checks.
         for _ in 0..<2 {

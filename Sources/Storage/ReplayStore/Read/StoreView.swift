@@ -46,7 +46,7 @@ package struct StoreView: RowReader, ~Copyable {
             guard !isLocked else { return false }
             return try DirectoryLock.user(of: directory) != nil
         }
-        return try open(try JournalRecords.memtable(note, in: directory, besideWriter: hasWriter).memtable)
+        return try open(try JournalRecords.replay(note, in: directory, besideWriter: hasWriter).memtable)
     }
 
     /// Opens a view of the store in the pages of its data file, with all changes from its journal.

@@ -20,15 +20,13 @@ package final class AppendCall: Sendable {
     ///
     /// Empty if the writes have no identities yet, or if the append has one write for one region. The transaction
     /// encodes such single writes from several callers into one shared frame.
-    ///
-    /// Such writes of several callers share a frame.
     let frames: [PreparedFrame]
     /// The write of a call with one write for one region; empty for every other call.
     ///
     /// This is the caller's array, because retaining it is cheaper than copying the write.
     let single: [OutstandingWrite]
     /// Whether the caller retries when the queue is full, in which case the attempt is not counted as a rejection.
-    let waits: Bool
+    let waitsForCapacity: Bool
     /// The append's place among those that wait for queue capacity; nil if it is not in a wait list.
     let turn: AppendRound.Turn?
     /// What to record about the writes if they have been in a queue before; otherwise nil.
@@ -42,7 +40,7 @@ package final class AppendCall: Sendable {
     let isCancelled = Atomic(false)
 
     /// The uncompressed size in bytes below which an append is quick enough to process on the caller's own thread.
-    package static let shortBytesMax = 128 << 10
+    package static let inlineBytesMax = 128 << 10
 
     /// The writes grouped into runs of consecutive sequence numbers; empty for writes without an identity.
     var runs: [CheckedWrites.Run] { single.isEmpty ? writes.runs : [CheckedWrites.Run(single[0])] }
@@ -70,7 +68,7 @@ package final class AppendCall: Sendable {
         self.new = new
         self.requeue = requeue
         (self.regions, self.ifEpoch, self.enqueuedAt) = (regions, ifEpoch, enqueuedAt)
-        (self.waits, self.turn, duplicateRule) = (waits, turn, .comparedIfHeld)
+        (self.waitsForCapacity, self.turn, duplicateRule) = (waits, turn, .comparedIfHeld)
         let hasOneWrite = writes.count + new.count == 1 && regions.count == 1
         isSingle = hasOneWrite && turn == nil && requeue == nil
         if new.isEmpty {
@@ -139,7 +137,7 @@ package final class AppendCall: Sendable {
         }
         writes = try CheckedWrites(prepared, to: regions)
         (self.regions, self.ifEpoch, self.enqueuedAt) = (regions, ifEpoch, enqueuedAt)
-        (self.frames, new, single, waits, turn) = (prepared, [], [], false, nil)
+        (self.frames, new, single, waitsForCapacity, turn) = (prepared, [], [], false, nil)
         (isSingle, storedBytesMax) = (false, Self.storedBytesMax(prepared))
         self.duplicateRule = duplicateRule
         requeue = nil
@@ -241,7 +239,7 @@ struct CheckedWrites: Sendable {
     /// one origin and incarnation with consecutive sequence numbers, the writes are not compared individually.
     init(_ writes: [OutstandingWrite], rawBytes: Int, in frames: [PreparedFrame]) throws(HoldfastError) {
         (count, self.rawBytes) = (writes.count, rawBytes)
-        if let run = Self.run(of: frames) {
+        if let run = Self.singleRun(of: frames) {
             (runs, repeated) = ([run], [])
         } else {
             (runs, repeated) = try Self.findRuns(writes)
@@ -254,10 +252,10 @@ struct CheckedWrites: Sendable {
         var bytes = 0
         for (index, write) in writes.enumerated() {
             let sizes = (write.key.count, write.value.count, write.clock.count)
-            if Self.areTooLarge(sizes) { throw Self.tooLarge(sizes, at: index) }
+            if Self.areTooLarge(sizes) { throw Self.tooLargeError(sizes, at: index) }
             bytes += write.rawBytes
         }
-        try Self.checkTotal(bytes, regions.count)
+        try Self.checkTotalSize(bytes, regionCount: regions.count)
         (count, rawBytes, runs, repeated) = (writes.count, bytes, [], [])
     }
 
@@ -265,18 +263,18 @@ struct CheckedWrites: Sendable {
     ///
     /// The caller must already have checked the limit on the number of writes.
     init(_ frames: [PreparedFrame], to regions: [RegionID]) throws(HoldfastError) {
-        guard let run = Self.run(of: frames) else {
+        guard let run = Self.singleRun(of: frames) else {
             self = try Self(frames.flatMap(\.entries.writes), to: regions)
             return
         }
         let bytes = frames.reduce(0) { $0 + $1.rawBytes }
-        try Self.checkTotal(bytes, regions.count)
+        try Self.checkTotalSize(bytes, regionCount: regions.count)
         (count, rawBytes, runs, repeated) = (run.count, bytes, [run], [])
     }
 
     /// Returns one run that covers all entries, if the frames' encoded columns show that the entries have one origin
     /// and incarnation and consecutive sequence numbers; otherwise nil.
-    private static func run(of frames: [PreparedFrame]) -> Run? {
+    private static func singleRun(of frames: [PreparedFrame]) -> Run? {
         guard let first = frames.first?.entries.startOfRun else { return nil }
         var run = Run(first)
         // Loop by index, since an iterator would copy each frame.
@@ -290,7 +288,7 @@ struct CheckedWrites: Sendable {
         return run
     }
 
-    private static func checkTotal(_ rawBytes: Int, _ regions: Int) throws(HoldfastError) {
+    private static func checkTotalSize(_ rawBytes: Int, regionCount regions: Int) throws(HoldfastError) {
         try StoreLimits.checkCall(bytes: rawBytes)
         guard rawBytes * regions <= StoreLimits.fanOutBytesMax else {
             throw .tooLarge(
@@ -311,11 +309,11 @@ struct CheckedWrites: Sendable {
             let sizes = (writes[index].key.count, writes[index].value.count, writes[index].clock.count)
             if areTooLarge(sizes) {
                 let (origin, sequence) = (writes[index].origin, writes[index].sequence)
-                throw tooLarge(sizes, at: index, " (sequence \(sequence) of '\(origin)')")
+                throw tooLargeError(sizes, at: index, " (sequence \(sequence) of '\(origin)')")
             }
             rawBytes += sizes.0 + sizes.1 + sizes.2
         }
-        try checkTotal(rawBytes, regions.count)
+        try checkTotalSize(rawBytes, regionCount: regions.count)
         return rawBytes
     }
 
@@ -331,7 +329,7 @@ struct CheckedWrites: Sendable {
             || sizes.clock > OutstandingWrite.clockSizeMax
     }
 
-    private static func tooLarge(_ sizes: Sizes, at index: Int, _ identity: String = "") -> HoldfastError {
+    private static func tooLargeError(_ sizes: Sizes, at index: Int, _ identity: String = "") -> HoldfastError {
         let parts = [
             ("key", sizes.key, OutstandingWrite.keySizeMax, "keySizeMax"),
             ("value", sizes.value, OutstandingWrite.valueSizeMax, "valueSizeMax"),
@@ -355,7 +353,7 @@ struct CheckedWrites: Sendable {
         // If the sequences only rise, no identity is repeated, so the search for repetitions is not needed.
         var isRising = true
         for index in writes.indices.dropFirst() where isRising {
-            isRising = writes[index - 1].sequence < writes[index].sequence && isOfSameLog(writes, index)
+            isRising = writes[index - 1].sequence < writes[index].sequence && hasSameSourceAsPrevious(writes, at: index)
         }
         var runs: [Run] = []
         var repeated: [Int] = []
@@ -366,7 +364,7 @@ struct CheckedWrites: Sendable {
             if !isRising {
                 let write = writes[index]
                 if let earlier = firstIndex[write.identity] {
-                    guard writes[earlier] == write else { throw conflict(write, at: index, with: earlier) }
+                    guard writes[earlier] == write else { throw identityConflictError(write, at: index, with: earlier) }
                     repeated.append(index)
                     endRun(index)
                     begin = index + 1
@@ -377,7 +375,7 @@ struct CheckedWrites: Sendable {
             let follows =
                 index > begin && writes[index - 1].sequence < .max
                 && writes[index - 1].sequence + 1 == writes[index].sequence
-            if follows, isRising || isOfSameLog(writes, index) { continue }
+            if follows, isRising || hasSameSourceAsPrevious(writes, at: index) { continue }
             endRun(index)
             begin = index
         }
@@ -386,11 +384,13 @@ struct CheckedWrites: Sendable {
     }
 
     /// Whether a write and the one before it have the same origin and incarnation.
-    private static func isOfSameLog(_ writes: [OutstandingWrite], _ index: Int) -> Bool {
+    private static func hasSameSourceAsPrevious(_ writes: [OutstandingWrite], at index: Int) -> Bool {
         writes[index - 1].incarnation == writes[index].incarnation && writes[index - 1].origin == writes[index].origin
     }
 
-    private static func conflict(_ write: OutstandingWrite, at index: Int, with earlier: Int) -> HoldfastError {
+    private static func identityConflictError(_ write: OutstandingWrite, at index: Int, with earlier: Int)
+        -> HoldfastError
+    {
         var error = HoldfastError(
             code: .identityConflict,
             text: "\("Writes \(earlier) and \(index) of the call differ", as: .difference(from: earlier)), but both "

@@ -24,7 +24,7 @@ struct Checkpoint: ~Copyable {
         /// Another process has changed the data file.
         case foreignWriter
         /// The LMDB transaction was aborted before its commit, so the data file is unchanged.
-        case dropped(HoldfastError)
+        case aborted(HoldfastError)
         /// LMDB's commit returned an error, so the changes may or may not have reached the disk.
         case commit(LMDBError)
     }
@@ -36,18 +36,18 @@ struct Checkpoint: ~Copyable {
     static func write(
         _ memtable: Memtable,
         after last: UInt64,
-        _ databases: [Table: Database],
-        _ environment: Environment
+        databases: [Table: Database],
+        environment: Environment
     ) throws(Failure) -> [Table: Database] {
         try System.holdingBackFileSizeSignal { () throws(Failure) in
             var checkpoint: Checkpoint
             do throws(HoldfastError) {
                 checkpoint = try Checkpoint(environment, databases)
             } catch {
-                throw .dropped(error)
+                throw .aborted(error)
             }
             guard checkpoint.lmdb.number == last + 1 else { throw .foreignWriter }
-            do throws(LMDBError) { try checkpoint.write(memtable) } catch { throw .dropped(HoldfastError(error)) }
+            do throws(LMDBError) { try checkpoint.write(memtable) } catch { throw .aborted(HoldfastError(error)) }
             do throws(LMDBError) { return try checkpoint.commit() } catch { throw .commit(error) }
         }
     }
@@ -71,7 +71,7 @@ struct Checkpoint: ~Copyable {
     }
 
     private mutating func write(_ changes: Memtable.Changes, _ table: Table) throws(LMDBError) {
-        let database = try database(table)
+        let database = try openOrCreateDatabase(table)
         if changes.isCleared { try lmdb.empty(database) }
         for key in changes.front { try lmdb.deleteFirst(key, in: database) }
         for pair in changes.rows {
@@ -102,8 +102,7 @@ struct Checkpoint: ~Copyable {
         }
     }
 
-    /// The database of a table, created if it is missing.
-    private mutating func database(_ table: Table) throws(LMDBError) -> Database {
+    private mutating func openOrCreateDatabase(_ table: Table) throws(LMDBError) -> Database {
         if let database = databases[table] { return database }
         guard let database = try lmdb.database(table.name, create: true) else {
             preconditionFailure("mdb_dbi_open with MDB_CREATE gave no database")
@@ -125,11 +124,11 @@ struct Checkpoint: ~Copyable {
 }
 
 /// A checkpoint that a background thread writes while transactions continue.
-final class RunningCheckpoint: Sendable {
+final class BackgroundCheckpoint: Sendable {
     /// The number of the last journal record that the checkpoint includes.
-    let record: UInt64
+    let lastRecord: UInt64
     private let result = Lock<Result<Void, Checkpoint.Failure>?>(nil)
-    private let end = DispatchSemaphore(value: 0)
+    private let finished = DispatchSemaphore(value: 0)
 
     /// Starts a thread that writes `memtable`, which includes the journal records up to `record`, to the data file.
     ///
@@ -138,29 +137,29 @@ final class RunningCheckpoint: Sendable {
         _ memtable: Memtable,
         through record: UInt64,
         after last: UInt64,
-        _ databases: [Table: Database],
-        _ environment: Environment,
-        _ disk: DiskWatch
+        databases: [Table: Database],
+        environment: Environment,
+        disk: DiskWatch
     ) throws(SystemError) {
-        self.record = record
+        self.lastRecord = record
         // The thread holds the environment unowned so that it is never the one to close it: the store may have been
         // reopened by the time the thread exits.
-        try startThread(name: "holdfast-save") { [result, end, unowned environment] in
+        try startThread(name: "holdfast-save") { [result, finished, unowned environment] in
             let outcome = disk.timeCheckpoint {
                 Result { () throws(Checkpoint.Failure) in
-                    _ = try Checkpoint.write(memtable, after: last, databases, environment)
+                    _ = try Checkpoint.write(memtable, after: last, databases: databases, environment: environment)
                 }
             }
             result.withLock { $0 = outcome }
-            end.signal()
+            finished.signal()
         }
     }
 
-    var hasEnded: Bool { result.withLock { $0 != nil } }
+    var isFinished: Bool { result.withLock { $0 != nil } }
 
     /// Blocks until the checkpoint has finished, and throws if it failed; must be called only once.
     func wait() throws(Checkpoint.Failure) {
-        end.wait()
+        finished.wait()
         try result.withLock { $0 }?.get()
     }
 }

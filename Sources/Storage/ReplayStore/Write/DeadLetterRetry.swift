@@ -18,7 +18,7 @@ extension RowReader where Self: ~Copyable {
     /// The selected dead letters before the position `end`, as many as fit into one transaction.
     ///
     /// `keepsValues`: Whether the caller needs the writes' values. If not, they are empty.
-    func choose(
+    func selectDeadLetters(
         _ selection: DeadLetterSelection,
         below end: UInt64,
         of region: RegionID,
@@ -86,7 +86,7 @@ struct DeadLetterRetry: Sendable {
     }
 
     /// The provenance of each dead letter, which it keeps at its new position; `earlier` has the recorded ones.
-    func sources(_ earlier: [Provenance?]) -> [Provenance?] { zip(earlier, ownPlaces).map { $0 ?? $1 } }
+    func provenances(recorded earlier: [Provenance?]) -> [Provenance?] { zip(earlier, ownPlaces).map { $0 ?? $1 } }
 
     /// The number of bytes that the requeued dead letters will occupy as stored blocks.
     var bytes: UInt64 { frames.reduce(0) { $0 + UInt64($1.storedBytes(isSkipping: false)) } }
@@ -101,7 +101,7 @@ extension ReplayStore {
     {
         let (queue, chosen) = try await read { (view) throws(HoldfastError) in
             guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
-            return (row.number, try view.choose(selection, below: end, of: region, queue: row.number))
+            return (row.number, try view.selectDeadLetters(selection, below: end, of: region, queue: row.number))
         }
         return DeadLetterRetry(chosen, queue, codec, level: options.compressionLevel, now: now)
     }
@@ -147,7 +147,7 @@ extension StoreTransaction.Processed {
     /// Repeats `step` until it reports the last batch, and returns the number of dead letters that were handled.
     ///
     /// If `step` throws, the error's `count` is the number of dead letters in the batches that had succeeded.
-    package static func all(
+    package static func processAllBatches(
         _ step: () async throws(HoldfastError) -> Self
     ) async throws(HoldfastError) -> UInt64 {
         var processed: UInt64 = 0

@@ -50,7 +50,7 @@ package final class FailoverState: Sendable {
     }
 
     /// Records a heartbeat in memory; returns false if it would cause a state transition, which needs a transaction.
-    package func noteHeartbeat(_ region: RegionID) throws(HoldfastError) -> Bool {
+    package func heartbeatInMemory(_ region: RegionID) throws(HoldfastError) -> Bool {
         try withMachines { (machines, now) throws(FailoverError) in
             let status = try machines.working.status(of: region)
             let changes =
@@ -66,7 +66,7 @@ package final class FailoverState: Sendable {
 
     /// Runs one step of the failure detector in memory; returns false if it may cause a state transition, which needs a
     /// transaction.
-    package func noteTick() throws(HoldfastError) -> Bool {
+    package func tickInMemory() throws(HoldfastError) -> Bool {
         try withMachines { (machines, now) throws(FailoverError) in
             guard machines.working == machines.committed else { return false }
             let primary = try machines.working.status(of: machines.working.actingPrimary)
@@ -115,7 +115,7 @@ package final class FailoverState: Sendable {
     ///
     /// They usually include the time, so that the store still knows after a crash how long each region has been silent.
     func store(_ transaction: inout StoreTransaction) throws(HoldfastError) {
-        let isTouched = transaction.core.isTouched
+        let isTouched = transaction.core.forcesCommit
         let (now, rows) = machines.withLock {
             machines -> (Timestamp?, (FailoverMachine.Snapshot, FailoverMachine.Snapshot?)?) in
             let now = time?.now
@@ -131,12 +131,12 @@ package final class FailoverState: Sendable {
             (machines.storing, machines.hasChanged) = (snapshot, false)
             return (now, (snapshot, machines.stored))
         }
-        if let time, let now { transaction.noteClock(wall: time.wall, now: now) }
+        if let time, let now { transaction.recordClockLag(wall: time.wall, now: now) }
         if let (snapshot, stored) = rows { try MachineRows.store(snapshot, over: stored, &transaction) }
     }
 
     /// Publishes the working copy of the state machine after a commit, or rolls it back after an abort.
-    func ended(committed: Bool) {
+    func endTransaction(committed: Bool) {
         machines.withLock { machines in
             if committed, !machines.hasChanged, case nil = machines.storing {
                 // Only the time has changed, so advance it instead of copying the whole state machine.

@@ -8,7 +8,7 @@ private import Synchronization
 /// A caller stages its work with ``submit(bytes:_:)`` and suspends. Work accumulates while a transaction is running,
 /// and the next transaction takes all of it, up to the size limits in ``StoreLimits``, so the cost of the sync is
 /// divided among the callers. After a commit, the next batch is delayed briefly for the callers that were just resumed,
-/// because they usually submit again at once; ``Staged/next()`` has the rule.
+/// because they usually submit again at once; ``Staged/nextWriterStep()`` has the rule.
 ///
 /// If syncs are fast and the batch is small, the last expected caller to arrive runs the transaction on its own thread,
 /// which saves two thread switches. Otherwise the dedicated writer thread runs it.
@@ -21,7 +21,7 @@ final class GroupCommit: Sendable {
     let staged = Lock(Staged())
     /// Runs the transactions, on the writer thread or on that of a caller; nil while the store is not open.
     let transactor = Lock<Transactor?>(nil)
-    private let wake = DispatchSemaphore(value: 0)
+    private let writerWakeup = DispatchSemaphore(value: 0)
     /// Wakes tasks when queues have changed.
     let signal = QueueSignal()
     /// The error of the last append if it failed for lack of disk space; otherwise nil.
@@ -38,27 +38,27 @@ final class GroupCommit: Sendable {
     /// This call may run the transaction on the calling thread, because waking the writer thread and being woken by it
     /// takes about half as long as a sync.
     func submit(bytes: Int, _ change: (inout Staged) -> Void) -> HoldfastError? {
-        let (error, wakes, work) = staged.withLock { staged -> (HoldfastError?, Bool, Work?) in
+        let (error, wakes, work) = staged.withLock { staged -> (HoldfastError?, Bool, Batch?) in
             if let poison = staged.poison { return (poison, false, nil) }
             guard !staged.isClosing else { return (Self.closed, false, nil) }
             change(&staged)
             staged.add(bytes: bytes)
-            if let work = staged.lead() { return (nil, false, work) }
-            return (nil, staged.takeWake(), nil)
+            if let work = staged.takeInlineBatch() { return (nil, false, work) }
+            return (nil, staged.claimWakeup(), nil)
         }
-        if wakes { wake.signal() }
+        if wakes { writerWakeup.signal() }
         if let work { perform(work, isOnCallersThread: true) }
         return error
     }
 
     /// Runs a transaction on the current thread, which is either the writer thread or a caller's.
-    func perform(_ work: Work, isOnCallersThread: Bool) {
+    func perform(_ work: Batch, isOnCallersThread: Bool) {
         let next = transactor.withLock { $0?.perform(work, isOnCallersThread: isOnCallersThread) }
         let wakes = staged.withLock { staged in
-            staged.goOn(next ?? Transactor.Next())
-            return staged.takeWake()
+            staged.transactionFinished(next ?? Transactor.BatchingHints())
+            return staged.claimWakeup()
         }
-        if wakes { wake.signal() }
+        if wakes { writerWakeup.signal() }
     }
 
     /// Removes an append whose transaction has not begun and returns its waiting task; nil if it is not staged.
@@ -69,35 +69,35 @@ final class GroupCommit: Sendable {
     /// Stops accepting work, and returns once the writer thread has finished the staged work and exited.
     func close() async {
         await withCheckedContinuation { continuation in
-            let (isEnded, wakes) = staged.withLock { staged -> (Bool, Bool) in
+            let (hasExited, wakes) = staged.withLock { staged -> (Bool, Bool) in
                 staged.isClosing = true
-                if !staged.isEnded { staged.closers.append(continuation) }
-                return (staged.isEnded, staged.takeWake())
+                if !staged.hasWriterExited { staged.closeWaiters.append(continuation) }
+                return (staged.hasWriterExited, staged.claimWakeup())
             }
-            if wakes { wake.signal() }
-            if isEnded { continuation.resume() }
+            if wakes { writerWakeup.signal() }
+            if hasExited { continuation.resume() }
         }
     }
 
     /// Asks the writer thread to finish the staged work and exit, without waiting for it.
-    func abandon() {
+    func requestClose() {
         let wakes = staged.withLock { staged -> Bool in
             staged.isClosing = true
-            return staged.takeWake()
+            return staged.claimWakeup()
         }
-        if wakes { wake.signal() }
+        if wakes { writerWakeup.signal() }
     }
 
     static let closed = HoldfastError(code: .closed, message: "The store has been closed. Open it again to continue.")
 
     /// Blocks until a batch is ready and returns it; nil once the store is closing and no work is left.
-    func take() -> Work? {
+    func waitForBatch() -> Batch? {
         while true {
-            switch staged.withLock({ $0.next() }) {
+            switch staged.withLock({ $0.nextWriterStep() }) {
             case .run(let work): return work
-            case .end: return nil
-            case .sleep: wake.wait()
-            case .doze: _ = wake.wait(timeout: .now() + .microseconds(100))
+            case .exit: return nil
+            case .sleep: writerWakeup.wait()
+            case .poll: _ = writerWakeup.wait(timeout: .now() + .microseconds(100))
             }
         }
     }
@@ -124,11 +124,11 @@ final class GroupCommit: Sendable {
     }
 
     /// Records that the writer thread has exited, and resumes every task that is waiting for that.
-    func end() {
+    func writerExited() {
         let closers = staged.withLock { staged -> [CheckedContinuation<Void, Never>] in
-            staged.isEnded = true
-            defer { staged.closers = [] }
-            return staged.closers
+            staged.hasWriterExited = true
+            defer { staged.closeWaiters = [] }
+            return staged.closeWaiters
         }
         for closer in closers { closer.resume() }
         signal.end()
@@ -188,7 +188,7 @@ extension GroupCommit {
         }
 
         /// Removes and returns the first `count` appends; the others stay.
-        mutating func take(_ count: Int) -> Self {
+        mutating func takeFirst(_ count: Int) -> Self {
             var taken = Self()
             swap(&taken, &self)
             // The next batch usually has about as many appends as this one, so reserve that capacity.
@@ -223,28 +223,27 @@ extension GroupCommit {
         /// An upper bound in bytes for each large value that the operation stores, used to reserve disk space.
         ///
         /// Empty for an operation that only deletes data or changes a few small rows.
-        var puts: [Int] = []
-        /// Whether the transaction must end with a checkpoint.
-        var isCheckpoint = false
+        var valueSizes: [Int] = []
+        var forcesCheckpoint = false
         /// Performs the operation in the transaction.
         ///
         /// If it returns an error without having changed anything, only its caller fails and the transaction continues.
         var run: @Sendable (inout StoreTransaction) -> HoldfastError?
         /// Called once when the transaction has ended, with the error, or with nil after a success.
-        var end: @Sendable (HoldfastError?) -> Void
+        var complete: @Sendable (HoldfastError?) -> Void
         /// Runs after the whole batch, whatever its outcome, and before the next transaction begins.
         var afterBatch: (@Sendable (Transactor) -> Void)?
     }
 
     /// The batch of work that one transaction runs.
-    struct Work: Sendable {
+    struct Batch: Sendable {
         var controls: [Control] = []
         var appends = Appends()
 
         /// Whether the batch stores no writes or large values, and so may use the space reserved for acknowledgements.
         var onlyRemoves: Bool {
             // Swift would evaluate the key path `\.puts.isEmpty` at run time, with a thousand instructions.
-            appends.isEmpty && controls.allSatisfy { $0.puts.isEmpty }
+            appends.isEmpty && controls.allSatisfy { $0.valueSizes.isEmpty }
         }
     }
 
@@ -256,32 +255,32 @@ extension GroupCommit {
         private var bytes = 0
         /// Whether the writer thread is asleep, and whether that sleep has a timeout.
         private var isSleeping = false
-        private var isDozing = false
+        private var isPolling = false
         /// Whether a transaction is running, on the writer thread or on that of a caller.
         private var isRunning = false
         /// Whether a caller may run the next transaction on its own thread.
-        private var canBeLed = false
-        /// The number of requests that the next transaction waits for, until ``waitsUntil`` at the latest.
-        private var expected = 1
+        private var canRunInline = false
+        /// The number of requests that the next transaction waits for, until ``lingerDeadline`` at the latest.
+        private var expectedRequests = 1
         /// The monotonic deadline in nanoseconds, after which a single request is enough to start a transaction.
-        private var waitsUntil: UInt64 = 0
+        private var lingerDeadline: UInt64 = 0
         /// The number of staged requests when the writer thread last polled; -1 if it has not polled since the last
         /// commit.
-        private var arrived = -1
+        private var countAtLastPoll = -1
         var isClosing = false
-        var isEnded = false
+        var hasWriterExited = false
         var poison: HoldfastError?
-        var closers: [CheckedContinuation<Void, Never>] = []
+        var closeWaiters: [CheckedContinuation<Void, Never>] = []
 
         var count: Int { controls.count + appends.count }
 
         /// What the writer thread does next.
         enum Step {
-            case run(Work)
+            case run(Batch)
             case sleep
             /// Sleep for up to 100 microseconds, and then poll again.
-            case doze
-            case end
+            case poll
+            case exit
         }
 
         /// Adds `more` to the byte count of the staged work, saturating at `Int.max`.
@@ -290,21 +289,26 @@ extension GroupCommit {
         /// Returns the staged batch if the caller that has just submitted should run the transaction on its own thread.
         ///
         /// That requires a small batch in which all expected requests have arrived. Otherwise the result is nil.
-        mutating func lead() -> Work? {
-            guard canBeLed, !isRunning, count >= expected, bytes < AppendCall.shortBytesMax else { return nil }
-            return WaitingRequests.exist ? nil : take()
+        mutating func takeInlineBatch() -> Batch? {
+            guard canRunInline, !isRunning, count >= expectedRequests, bytes < AppendCall.inlineBytesMax else {
+                return nil
+            }
+            return WaitingRequests.exist ? nil : takeBatch()
         }
 
         /// Records that a transaction has finished, and sets the batching parameters for the next one.
-        mutating func goOn(_ next: Transactor.Next) {
-            (isRunning, canBeLed, expected, waitsUntil) = (false, next.canBeLed, max(1, next.callers), next.waitsUntil)
-            arrived = -1
+        mutating func transactionFinished(_ next: Transactor.BatchingHints) {
+            (isRunning, canRunInline, expectedRequests, lingerDeadline) = (
+                false, next.canRunInline, max(1, next.expectedCallers), next.lingerDeadline
+            )
+            countAtLastPoll = -1
         }
 
         /// Whether the writer thread must be woken now; true only once for each sleep.
-        mutating func takeWake() -> Bool {
+        mutating func claimWakeup() -> Bool {
             // If several requests are expected, the writer thread must wake once so that it can poll for the deadline.
-            guard isSleeping, !isRunning, isClosing || count >= expected || expected > 1 && !isDozing else {
+            guard isSleeping, !isRunning, isClosing || count >= expectedRequests || expectedRequests > 1 && !isPolling
+            else {
                 return false
             }
             isSleeping = false
@@ -317,24 +321,26 @@ extension GroupCommit {
         /// would leave most of them out and keep batches small, so the writer thread polls until all of them have
         /// arrived. It stops waiting as soon as one poll finds no new request, or after twice the duration of the last
         /// commit. A lone caller is never delayed.
-        mutating func next() -> Step {
-            (isSleeping, isDozing) = (true, false)
+        mutating func nextWriterStep() -> Step {
+            (isSleeping, isPolling) = (true, false)
             if isRunning { return .sleep }
-            if expected > 1, count < expected, count > arrived, !isClosing, System.monotonicNanoseconds < waitsUntil {
-                (isDozing, arrived) = (true, count)
-                return .doze
+            if expectedRequests > 1, count < expectedRequests, count > countAtLastPoll, !isClosing,
+                System.monotonicNanoseconds < lingerDeadline
+            {
+                (isPolling, countAtLastPoll) = (true, count)
+                return .poll
             }
-            expected = 1
+            expectedRequests = 1
             if count == 0, !isClosing { return .sleep }
             isSleeping = false
-            return count == 0 ? .end : .run(take())
+            return count == 0 ? .exit : .run(takeBatch())
         }
 
         /// Removes the next batch from the staged work: all control operations, and the oldest appends up to the
         /// transaction's size limits.
         ///
         /// The first append is included even if it exceeds those limits.
-        private mutating func take() -> Work {
+        private mutating func takeBatch() -> Batch {
             var (entries, size, end) = (0, 0, 0)
             while end < appends.count {
                 let call = appends.calls[end]
@@ -346,7 +352,7 @@ extension GroupCommit {
                 end += 1
             }
             isRunning = true
-            let work = Work(controls: controls, appends: appends.take(end))
+            let work = Batch(controls: controls, appends: appends.takeFirst(end))
             controls = []
             bytes = appends.isEmpty ? 0 : .max
             return work

@@ -49,7 +49,7 @@ package struct IdentityIndex {
     }
 
     /// Returns the ranges of queue positions that may contain any of `identities`, in ascending order.
-    package func places(of identities: [WriteIdentity]) -> [ClosedRange<UInt64>] {
+    package func candidatePositions(of identities: [WriteIdentity]) -> [ClosedRange<UInt64>] {
         var wanted: [Log: [UInt64]] = [:]
         for identity in identities {
             wanted[Log(origin: identity.origin, incarnation: identity.incarnation), default: []].append(
@@ -57,13 +57,13 @@ package struct IdentityIndex {
             )
         }
         var places: Set<ClosedRange<UInt64>> = []
-        for (log, sequences) in wanted { logs[log]?.find(sequences.sorted(), &places) }
+        for (log, sequences) in wanted { logs[log]?.collectPositions(of: sequences.sorted(), into: &places) }
         return places.sorted { $0.lowerBound < $1.lowerBound }
     }
 
     /// Discards the spans before `position` once they make up more than half of all spans.
-    mutating func forget(before position: UInt64) {
-        for log in Array(logs.keys) { logs[log]?.forget(before: position) }
+    mutating func trim(before position: UInt64) {
+        for log in Array(logs.keys) { logs[log]?.trim(before: position) }
     }
 }
 
@@ -91,7 +91,7 @@ extension IdentityIndex.Spans {
     }
 
     /// Adds the positions of each span that contains one of `sequences`, which are sorted and not empty.
-    fileprivate func find(_ sequences: [UInt64], _ places: inout Set<ClosedRange<UInt64>>) {
+    fileprivate func collectPositions(of sequences: [UInt64], into places: inout Set<ClosedRange<UInt64>>) {
         let start = isRising ? all.partitionPoint { $0.high >= sequences[0] } : 0
         for span in all[start...] {
             if isRising, span.low > sequences[sequences.count - 1] { return }
@@ -100,7 +100,7 @@ extension IdentityIndex.Spans {
         }
     }
 
-    fileprivate mutating func forget(before position: UInt64) {
+    fileprivate mutating func trim(before position: UInt64) {
         let count = all.partitionPoint { $0.positions.upperBound >= position }
         if count > all.count / 2 { all.removeFirst(count) }
         if all.isEmpty { isRising = true }
@@ -112,7 +112,7 @@ extension IdentityIndex.Spans {
 /// The writer builds it lazily when it has to compare duplicates with their originals. It covers only what earlier
 /// transactions have stored, and it is discarded with its ``QueueState`` after an abort. It takes about 50 bytes per
 /// block.
-final class WaitingWrites {
+final class UndeliveredWrites {
     /// A block of the queue, decoded.
     struct Block {
         let positions: ClosedRange<UInt64>

@@ -47,7 +47,7 @@ package struct PreparedFrame: Sendable {
     private static let loneBytesMax = 1 << 10
 
     /// Whether a frame of this single write is certain to be stored uncompressed.
-    static func isPlain(_ write: OutstandingWrite, codec: FrameCodec, level: Int) -> Bool {
+    static func staysUncompressed(_ write: OutstandingWrite, codec: FrameCodec, level: Int) -> Bool {
         level == 0 || contentBytesMax(write.rawBytes) <= loneBytesMax && codec.newestDictionary == nil
     }
 

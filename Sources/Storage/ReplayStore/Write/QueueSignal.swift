@@ -33,7 +33,7 @@ package final class QueueSignal: Sendable {
         ///
         /// - Returns: That index, which the caller can pass next time to save a dictionary lookup.
         @discardableResult
-        mutating func change(_ region: RegionID, at known: Int? = nil) -> Int {
+        mutating func incrementVersion(of region: RegionID, at known: Int? = nil) -> Int {
             let place = known ?? places[region] ?? versions.count
             if place == versions.count {
                 places[region] = place
@@ -58,14 +58,14 @@ package final class QueueSignal: Sendable {
     package func version(of region: RegionID?) -> UInt64 { state.withLock { $0.version(of: region) } }
 
     /// Wakes the tasks that wait for one of these queues, once the changes of a transaction are durable.
-    func changed(_ queues: [QueueState]) {
+    func notifyChanged(_ queues: [QueueState]) {
         let woken = state.withLock { state -> [CheckedContinuation<Void, Never>] in
             let changesBefore = state.changes
-            for queue in queues where queue.isChanged {
-                queue.signalPlace = state.change(queue.region, at: queue.signalPlace)
+            for queue in queues where queue.isDirty {
+                queue.signalIndex = state.incrementVersion(of: queue.region, at: queue.signalIndex)
             }
             guard !state.waiters.isEmpty, state.changes != changesBefore else { return [] }
-            let regions = queues.filter(\.isChanged).map(\.region)
+            let regions = queues.filter(\.isDirty).map(\.region)
             let numbers = state.waiters.filter { $0.value.region.map(regions.contains) ?? true }.keys
             return numbers.compactMap { state.waiters.removeValue(forKey: $0)?.continuation }
         }
@@ -75,7 +75,7 @@ package final class QueueSignal: Sendable {
     /// Wakes the tasks that wait for this region's queue or for any queue, so that they recheck their conditions.
     package func wake(_ region: RegionID) {
         let woken = state.withLock { state -> [CheckedContinuation<Void, Never>] in
-            state.change(region)
+            state.incrementVersion(of: region)
             let numbers = state.waiters.filter { $0.value.region.map { $0 == region } ?? true }.keys
             return numbers.compactMap { state.waiters.removeValue(forKey: $0)?.continuation }
         }

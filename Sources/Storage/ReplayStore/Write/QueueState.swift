@@ -12,13 +12,13 @@ package final class QueueState {
     let seenTable: Table
     package var row: RegionRow
     /// The deduplication state of each origin that has appended to this queue since the store was opened.
-    private(set) var seen: [SeenState] = []
-    private var seenByOrigin: [RegionID: SeenState] = [:]
+    private(set) var seen: [DeduplicationState] = []
+    private var seenByOrigin: [RegionID: DeduplicationState] = [:]
     /// The most recently used element of `seen`, cached because the next append usually has the same origin.
-    private var lastSeen: SeenState?
+    private var lastSeen: DeduplicationState?
     lazy var counters = QueueCounters(region)
     /// The index of the queue's version in ``QueueSignal``; nil until its first change.
-    var signalPlace: Int?
+    var signalIndex: Int?
     /// A cache of the decoded head block, which successive small acknowledgements would otherwise decode repeatedly.
     var headEntries: HeadEntries?
     /// The small blocks that were appended since the last checkpoint, which are merged before the next checkpoint.
@@ -27,14 +27,14 @@ package final class QueueState {
     /// this queue; 0 for none.
     ///
     /// It limits that check to one per checkpoint.
-    var endCheckpoint: UInt64 = 0
+    var lastKeyVerifiedAt: UInt64 = 0
     /// The index of undelivered writes, which is built on demand to compare duplicates with their originals.
-    lazy var waiting = WaitingWrites()
+    lazy var undelivered = UndeliveredWrites()
     /// The origin in the identities that the store itself assigns for this queue; nil until it first assigns one.
     var ownOrigin: RegionID?
     /// The lower bound for the sequence numbers that the store assigns under `ownOrigin`; nil until it first assigns
     /// one after being opened.
-    var numbersFrom: UInt64?
+    var ownSequenceMin: UInt64?
     /// The origin of the last committed writes whose first queue was this one, and the numbers of all their queues.
     var committedOrigin: (queues: [UInt32], origin: RegionID)?
 
@@ -46,11 +46,11 @@ package final class QueueState {
     // MARK: The running transaction
 
     /// Writes from single-write appends that are buffered to share a frame, and are stored before the commit.
-    var singles = Singles()
+    var singles = SingleWriteBuffer()
     /// Whether the transaction uses the queue.
     var isTouched = false
     /// Whether the queue's row or its settings changed.
-    var isChanged = false
+    var isDirty = false
     /// Whether the queue's ``DepartureLog`` has changed.
     var hasNewDepartures = false
     /// The changes to the queue, for the metrics.
@@ -64,14 +64,14 @@ package final class QueueState {
     }
 
     /// Returns the cached deduplication state of `origin`; nil if it has not been loaded yet.
-    func seen(of origin: RegionID) -> SeenState? {
+    func seen(of origin: RegionID) -> DeduplicationState? {
         if lastSeen?.origin != origin { lastSeen = seenByOrigin[origin] }
         return lastSeen
     }
 
     /// Caches the deduplication state of `origin`, which the caller has read from the table `seen`, and returns it.
-    func load(_ ranges: SeenRanges, of origin: RegionID) -> SeenState {
-        let state = SeenState(origin, ranges)
+    func load(_ ranges: SeenRanges, of origin: RegionID) -> DeduplicationState {
+        let state = DeduplicationState(origin, ranges)
         var all = exchange(&seen, with: [])
         all.append(state)
         seen = all
@@ -80,7 +80,7 @@ package final class QueueState {
     }
 
     func beginTransaction() {
-        (isTouched, isChanged, hasNewDepartures) = (false, false, false)
+        (isTouched, isDirty, hasNewDepartures) = (false, false, false)
         tally = StoreMetrics.Tally()
     }
 }
@@ -100,7 +100,7 @@ struct HeadEntries {
 }
 
 /// The deduplication state of one origin in one queue, held in a class so that it can be updated in place.
-final class SeenState {
+final class DeduplicationState {
     let origin: RegionID
     var ranges: SeenRanges
     /// The highest incarnation for which a call consisting only of duplicates has been logged; nil for none.
@@ -122,7 +122,7 @@ final class SeenState {
     }
 
     /// Whether to log a call that consisted only of duplicates; true once per incarnation, because retries are normal.
-    func mustReport(_ identity: WriteIdentity) -> Bool {
+    func shouldLogDuplicate(_ identity: WriteIdentity) -> Bool {
         guard reportedIncarnation.map({ $0 < identity.incarnation }) ?? true else { return false }
         reportedIncarnation = identity.incarnation
         return true
@@ -130,7 +130,7 @@ final class SeenState {
 }
 
 /// A buffer that collects the writes of single-write appends, so that they can be encoded as one frame.
-struct Singles {
+struct SingleWriteBuffer {
     private(set) var writes: [OutstandingWrite] = []
     private(set) var enqueuedAt: [Timestamp] = []
     /// An upper bound on the stored size in bytes of the block for these writes; 0 if the buffer is empty.

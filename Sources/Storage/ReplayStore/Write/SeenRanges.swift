@@ -6,7 +6,7 @@ package import ReplayFormat
 /// evicted and ``floor`` rises to cover them, so for an identity at or below the floor it may be unknown whether it was
 /// accepted.
 ///
-/// This is an in-memory copy of rows of the table `seen`. ``changes`` lists the dirty rows until ``noteStored()`` is
+/// This is an in-memory copy of rows of the table `seen`. ``changes`` lists the dirty rows until ``markClean()`` is
 /// called.
 package struct SeenRanges: Sendable {
     /// An incarnation and a sequence, ordered by incarnation first.
@@ -87,7 +87,7 @@ package struct SeenRanges: Sendable {
     }
 
     /// Notes that all changed rows were written.
-    package mutating func noteStored() {
+    package mutating func markClean() {
         for index in changedIndices where ranges[index].isChanged {
             (ranges[index].isStored, ranges[index].isChanged) = (true, false)
         }
@@ -167,22 +167,22 @@ package struct SeenRanges: Sendable {
         switch (joinsBefore, joinsAfter) {
         case (true, true):
             ranges[index - 1].last = ranges[index].last
-            leave(ranges.remove(at: index))
-            change(index - 1)
+            markDeleted(ranges.remove(at: index))
+            markDirty(at: index - 1)
         case (true, false):
             ranges[index - 1].last = last
-            change(index - 1)
+            markDirty(at: index - 1)
         case (false, true):
-            leave(ranges[index])
+            markDeleted(ranges[index])
             (ranges[index].first, ranges[index].isStored) = (first, false)
-            change(index)
+            markDirty(at: index)
         case (false, false):
             let isKnown =
                 index > 0 && ranges[index - 1].incarnation == incarnation
                 || index < ranges.count && ranges[index].incarnation == incarnation
             if !isKnown { incarnations += 1 }
             ranges.insert(Range(incarnation: incarnation, first: first, last: last), at: index)
-            change(index)
+            markDirty(at: index)
         }
     }
 
@@ -196,7 +196,7 @@ package struct SeenRanges: Sendable {
         var removed = 0
         while removed < ranges.count, ranges.count - removed > rangesMax || incarnations > incarnationsMax {
             let range = ranges[removed]
-            leave(range)
+            markDeleted(range)
             floor = Number(incarnation: range.incarnation, sequence: range.last)
             floorChanged = true
             removed += 1
@@ -206,7 +206,7 @@ package struct SeenRanges: Sendable {
     }
 
     /// Notes that the row of a range must be written.
-    private mutating func change(_ index: Int) {
+    private mutating func markDirty(at index: Int) {
         ranges[index].isChanged = true
         let number = ranges[index].number
         let known = changed ?? number...number
@@ -214,7 +214,7 @@ package struct SeenRanges: Sendable {
     }
 
     /// Notes that the row of a range must be deleted.
-    private mutating func leave(_ range: Range) {
+    private mutating func markDeleted(_ range: Range) {
         if range.isStored { gone.append(range.number) }
     }
 }

@@ -9,7 +9,7 @@ package import Zstd
 ///
 /// It holds the memtable and caches the rows that every transaction needs, including the changes of the current
 /// transaction. Only the ``Transactor`` uses it, so it needs no lock; readers use ``catalog`` instead. Transactions
-/// modify this state in place. To roll one back, ``reload()`` restores the last committed memtable and rebuilds the
+/// modify this state in place. To roll one back, ``rollBack()`` restores the last committed memtable and rebuilds the
 /// caches from it.
 package final class StoreCore {
     let environment: Environment
@@ -18,22 +18,19 @@ package final class StoreCore {
     let options: StoreOptions
     package let codec: FrameCodec
     var superblock: Superblock
-    /// The rows as of the last checkpoint.
-    let stored: TransactionRows
+    let checkpointedRows: TransactionRows
     /// All changes since the last checkpoint.
     private(set) var memtable = Memtable()
-    /// The background checkpoint in progress; nil if there is none.
-    var running: RunningCheckpoint?
+    var backgroundCheckpoint: BackgroundCheckpoint?
     /// Whether all small blocks since the last checkpoint have been merged, so that the next checkpoint can start.
-    var hasMerged = false
+    var hasMergedSmallBlocks = false
     /// The changes since the background checkpoint began, which become the memtable when it finishes.
-    private var later: Memtable?
-    /// The changes of the running transaction.
-    private(set) var recent: [RowChange] = []
+    private var nextMemtable: Memtable?
+    private(set) var transactionChanges: [RowChange] = []
     /// The write-ahead journal, which makes small transactions durable.
     var journal: StoreJournal
     /// Keeps the files consistent while another program copies them.
-    var copies: CopyWatch
+    var copyWatch: CopyWatch
     /// Whether the journal is in use, but the last transaction went directly to the data file.
     var hasBypassedJournal = false
     /// The state that other threads need to read the store, as of the last commit.
@@ -46,14 +43,14 @@ package final class StoreCore {
     /// The limits on all queues together.
     var totalLimits = TotalLimits.unlimited
     /// The failover machine; nil for a replica's store whose log has configured no deployment yet.
-    package var failover: FailoverState? { didSet { takeCapacity() } }
+    package var failover: FailoverState? { didSet { updateHistoryCapacity() } }
     /// The maximum number of failover events that the history retains.
     var historyCapacity = 0
     var nextEvent: UInt64 = 1
     var historyCount: UInt64 = 0
     /// The latest changes of the acting primary, of regions' states and of the configuration, which are kept longer
     /// than the history.
-    var changesKept = RetainedChanges()
+    var retainedChanges = RetainedChanges()
     /// Whether the rows of requeued entries are valid; if not, the first change rewrites them.
     var requeues = RequeueValidity.valid(trace: nil)
     /// The error for an append that would store new writes while the disk is full; nil if the disk has space.
@@ -71,15 +68,15 @@ package final class StoreCore {
     private(set) var touchedQueues: [QueueState] = []
     var superblockChanged = false
     var eventsChanged = false
-    var keptChanged = false
+    var retainedChangesAreDirty = false
     var requeuesChanged = false
     /// Whether the transaction commits even without changes.
-    var isTouched = false
+    var forcesCommit = false
     /// Whether all appends of the transaction together fit within the queue limits, so that their individual capacity
     /// checks can be skipped.
     var hasRoomForAll = false
     /// The number of changes that the transaction has made; if it is 0, there is nothing to commit.
-    var changes = 0
+    var changeCount = 0
     /// The failure that aborts the whole transaction, not only the call that caused it; nil if there is none.
     var failure: HoldfastError?
     /// Whether the failed transaction should be retried after a checkpoint.
@@ -101,16 +98,16 @@ package final class StoreCore {
         self.superblock = superblock
         self.isReplicated = isReplica
         self.catalog = Lock(StoreCatalog(store: superblock.store))
-        self.stored = TransactionRows(lmdb: try ReplayStore.beginRead(environment), databases: [:])
+        self.checkpointedRows = TransactionRows(lmdb: try ReplayStore.beginRead(environment), databases: [:])
         let directory = FileSystem.realPath(FileSystem.parent(of: dataFile.path))
         self.journal = StoreJournal(in: directory, isReplica: isReplica, options: options)
-        self.copies = CopyWatch(directory, environment)
+        self.copyWatch = CopyWatch(directory, environment)
         let pageSize = try engine { () throws(LMDBError) in try environment.pageSize() }
         self.space = SpaceAllocator(dataFile, environment, pageSize: pageSize, options: options)
     }
 
     /// The store's rows with all changes, including those of the running transaction.
-    var rows: RowSource { RowSource(.transaction(stored), memtable) }
+    var rows: RowSource { RowSource(.transaction(checkpointedRows), memtable) }
 
     /// Whether only a replicated log changes the store.
     ///
@@ -124,66 +121,65 @@ package final class StoreCore {
         return lastQueue
     }
 
-    /// The bytes that count against a queue's limits.
-    func limitedBytes(_ row: RegionRow) -> UInt64 { isReplicated ? row.rawBytes : row.storedBytes }
+    func bytesAgainstLimit(_ row: RegionRow) -> UInt64 { isReplicated ? row.rawBytes : row.storedBytes }
 
     /// Finishes the current transaction and, if it committed, publishes its changes to readers.
-    func ended(committed: Bool) {
-        failover?.ended(committed: committed)
-        guard committed, !recent.isEmpty else { return }
+    func endTransaction(committed: Bool) {
+        failover?.endTransaction(committed: committed)
+        guard committed, !transactionChanges.isEmpty else { return }
         catalog.withLock {
-            $0.add(recent, to: (memtable, later))
+            $0.add(transactionChanges, to: (memtable, nextMemtable))
             $0.epoch = epoch
         }
     }
 
     /// Publishes the complete state for other threads, as after a checkpoint.
     func publish() {
-        var present = StoreCatalog(
-            databases: stored.databases,
-            checkpoint: stored.number,
+        var published = StoreCatalog(
+            databases: checkpointedRows.databases,
+            checkpoint: checkpointedRows.number,
             memtable: memtable,
             store: superblock.store
         )
-        present.epoch = epoch
-        catalog.withLock { $0 = present }
+        published.epoch = epoch
+        catalog.withLock { $0 = published }
     }
 
     /// Rolls back a failed transaction by restoring the committed memtable and rebuilding the cached rows.
-    func reload() throws(HoldfastError) {
-        (memtable, later) = catalog.withLock { $0.present }
+    func rollBack() throws(HoldfastError) {
+        (memtable, nextMemtable) = catalog.withLock { $0.currentMemtables }
         beginTransaction()
         queues = [:]
-        try read(try StoreView.open(rows))
-        takeCapacity()
+        try loadCachedRows(from: try StoreView.open(rows))
+        updateHistoryCapacity()
     }
 
     // Swift enforces exclusive access to class properties at run time, unless it can prove that no other code runs
-    // during an access. To avoid those checks, the functions below move `memtable`, `recent` and `touchedQueues` into a
-    // local variable, change it, and move it back.
+    // during an access. To avoid those checks, the functions below move `memtable`, `transactionChanges` and
+    // `touchedQueues` into a local variable, change it, and move it back.
 
     /// Adds a change to the running transaction.
-    func change(_ change: RowChange) {
-        note(change)
+    func apply(_ change: RowChange) {
+        recordChange(change)
         var memtable = exchange(&self.memtable, with: Memtable())
         memtable.apply(change)
         self.memtable = memtable
-        if running != nil { applyLater(change) }
+        if backgroundCheckpoint != nil { applyToNextMemtable(change) }
     }
 
     /// Deletes adjacent key-value pairs that were appended since the last checkpoint, and so are only in the memtable.
     func deleteAppended(_ keys: [[UInt8]], in table: Table) {
-        precondition(running == nil, "a running checkpoint has some of the pairs")
-        for key in keys { note(RowChange(.delete, table, key: key)) }
+        precondition(backgroundCheckpoint == nil, "a running checkpoint has some of the pairs")
+        for key in keys { recordChange(RowChange(.delete, table, key: key)) }
         var memtable = exchange(&self.memtable, with: Memtable())
         memtable.deleteAppended(keys, in: table)
         self.memtable = memtable
     }
 
-    private func applyLater(_ change: RowChange) {
-        var later = exchange(&self.later, with: nil)
-        later?.apply(change)
-        self.later = later
+    private func applyToNextMemtable(_ change: RowChange) {
+        var nextMemtable = exchange(&self.nextMemtable, with: nil)
+        nextMemtable?.apply(change)
+        self.nextMemtable = nextMemtable
     }
 
     /// Replaces the value of a key that was written since the last checkpoint; returns false if there is no such key.
@@ -193,17 +189,17 @@ package final class StoreCore {
         self.memtable = memtable
         if isReplaced {
             let change = RowChange(.put, table, key: key, value: value)
-            note(change)
-            if running != nil { applyLater(change) }
+            recordChange(change)
+            if backgroundCheckpoint != nil { applyToNextMemtable(change) }
         }
         return isReplaced
     }
 
-    private func note(_ change: RowChange) {
-        changes += 1
-        var recent = exchange(&self.recent, with: [])
-        recent.append(change)
-        self.recent = recent
+    private func recordChange(_ change: RowChange) {
+        changeCount += 1
+        var changes = exchange(&self.transactionChanges, with: [])
+        changes.append(change)
+        self.transactionChanges = changes
     }
 
     /// Adds a queue to those that the transaction uses.
@@ -214,56 +210,56 @@ package final class StoreCore {
     }
 
     /// Records that the current transaction has committed and that its changes stay in the memtable.
-    func keep() {
+    func commitToMemtable() {
         lastTransaction += 1
         memtable.transaction = lastTransaction
-        later?.transaction = lastTransaction
+        nextMemtable?.transaction = lastTransaction
     }
 
     /// Empties the memtable after a synchronous checkpoint, and publishes the new state.
     func completeCheckpoint() {
-        forgetSmallBlocks()
+        clearMergeCandidates()
         lastTransaction += 1
         memtable = Memtable()
-        // The data file has these changes, so `ended` must not add them to the catalog.
-        recent = []
+        // The data file has these changes, so `endTransaction` must not add them to the catalog.
+        transactionChanges = []
         publish()
     }
 
-    /// Starts the second memtable, `later`, when a background checkpoint begins.
-    func beginLater() {
-        forgetSmallBlocks()
-        later = Memtable()
-        catalog.withLock { $0.beginLater(memtable) }
+    /// Starts the second memtable, `nextMemtable`, when a background checkpoint begins.
+    func beginBackgroundCheckpoint() {
+        clearMergeCandidates()
+        nextMemtable = Memtable()
+        catalog.withLock { $0.beginBackgroundCheckpoint(memtable) }
     }
 
-    /// Replaces the memtable with `later` after the background checkpoint has succeeded.
+    /// Replaces the memtable with `nextMemtable` after the background checkpoint has succeeded.
     func completeBackgroundCheckpoint() {
-        memtable = exchange(&later, with: nil) ?? Memtable()
+        memtable = exchange(&nextMemtable, with: nil) ?? Memtable()
         catalog.withLock { $0.completeBackgroundCheckpoint() }
     }
 
-    /// Discards `later` after the background checkpoint has failed; the memtable still has every change.
-    func dropLater() {
-        later = nil
-        catalog.withLock { $0.dropLater() }
+    /// Discards `nextMemtable` after the background checkpoint has failed; the memtable still has every change.
+    func abortBackgroundCheckpoint() {
+        nextMemtable = nil
+        catalog.withLock { $0.abortBackgroundCheckpoint() }
     }
 
-    private func takeCapacity() { historyCapacity = failover?.committed.configuration.historyCapacity ?? 0 }
+    private func updateHistoryCapacity() { historyCapacity = failover?.committed.configuration.historyCapacity ?? 0 }
 
     func beginTransaction() {
-        var (queues, recent) = (exchange(&touchedQueues, with: []), exchange(&self.recent, with: []))
+        var (queues, changes) = (exchange(&touchedQueues, with: []), exchange(&self.transactionChanges, with: []))
         for queue in queues { queue.beginTransaction() }
         queues.removeAll(keepingCapacity: true)
-        recent.removeAll(keepingCapacity: true)
-        (touchedQueues, self.recent) = (queues, recent)
+        changes.removeAll(keepingCapacity: true)
+        (touchedQueues, self.transactionChanges) = (queues, changes)
         superblockChanged = false
         eventsChanged = false
-        keptChanged = false
+        retainedChangesAreDirty = false
         requeuesChanged = false
-        isTouched = false
+        forcesCommit = false
         hasRoomForAll = false
-        changes = 0
+        changeCount = 0
         failure = nil
         needsCheckpoint = false
     }
@@ -273,26 +269,26 @@ package final class StoreCore {
     /// Records that a crash left in the journal are replayed into the memtable, and the next checkpoint writes them to
     /// the data file. Throws if the store's rows are older than its queues or its history, which indicates a lost
     /// write.
-    func load(from directory: String) throws(HoldfastError) {
+    func recover(from directory: String) throws(HoldfastError) {
         let (databases, unknown) = try openDatabases()
-        try engine { () throws(LMDBError) in try stored.renew(databases) }
+        try engine { () throws(LMDBError) in try checkpointedRows.renew(databases) }
         // Replay the journal before reading any other row, because it may replace a row that is damaged on disk.
         var view = try StoreView.open(rows, unknown)
         if let note = view.superblock.journal, note.id != nil {
-            (memtable, journal.last) = try JournalRecords.memtable(note, in: directory, besideWriter: false)
+            (memtable, journal.lastRecord) = try JournalRecords.replay(note, in: directory, besideWriter: false)
             view = try StoreView.open(rows, unknown)
         }
         try view.verifyRowsAreNewest()
-        try read(view)
-        lastTransaction = max(stored.number, superblock.journal?.transaction ?? 0, memtable.transaction ?? 0)
+        try loadCachedRows(from: view)
+        lastTransaction = max(checkpointedRows.number, superblock.journal?.transaction ?? 0, memtable.transaction ?? 0)
     }
 
     /// Switches to the file that has replaced the data file; it has the same rows, so all cached ones stay valid.
     ///
     /// No read may be running. If this throws, the store must be poisoned.
     func reopenDataFile() throws(HoldfastError) {
-        let directory = space.place.directory
-        stored.end()
+        let directory = space.files.directory
+        checkpointedRows.end()
         // Another thread can briefly take the descriptors that LMDB has just closed, so retry for a quarter second.
         for attemptsLeft in (0...25).reversed() {
             do throws(LMDBError) {
@@ -304,7 +300,7 @@ package final class StoreCore {
             }
         }
         let databases = try openDatabases().databases
-        stored.restart(with: try ReplayStore.beginRead(environment), databases: databases)
+        checkpointedRows.restart(with: try ReplayStore.beginRead(environment), databases: databases)
         publish()
     }
 
@@ -340,12 +336,12 @@ package final class StoreCore {
     }
 
     /// Reads the superblock, the rows of the regions, and the settings.
-    private func read(_ view: borrowing StoreView) throws(HoldfastError) {
+    private func loadCachedRows(from view: borrowing StoreView) throws(HoldfastError) {
         superblock = view.superblock
         for (region, row) in try view.regionRows() { queues[region] = QueueState(region, row) }
         (nextEvent, historyCount) = try view.historyState()
-        changesKept = view.retainedChanges()
-        requeues = view.requeueValidity(changesKept, queues.values.map(\.row))
+        retainedChanges = view.retainedChanges()
+        requeues = view.requeueValidity(retainedChanges, queues.values.map(\.row))
         let epoch = try view.controllerRow(Key.controller(ControllerRows.Name.epoch.rawValue))
         self.epoch =
             try epoch.map { fields throws(HoldfastError) in
@@ -365,16 +361,16 @@ package struct StoreCatalog: Sendable {
     private(set) var databases: [Table: Database] = [:]
     /// The number of the last checkpoint.
     private(set) var checkpoint: UInt64 = 0
-    /// The changes since the last checkpoint, except those still in `recent`.
+    /// The changes since the last checkpoint, except those still in `unappliedChanges`.
     ///
-    /// `later` holds only the changes since the background checkpoint began, and is nil if none is in progress.
+    /// `nextMemtable` holds only the changes since the background checkpoint began, and is nil if none is in progress.
     private var memtable: Memtable
-    private var later: Memtable?
+    private var nextMemtable: Memtable?
     /// The latest committed changes, which are applied to the memtables lazily, when a reader asks for them.
     ///
     /// A memtable is copy-on-write, so the first change after sharing it makes a partial copy. Publishing the writer's
     /// memtable after every transaction would spend a tenth of the transaction's time on that copy.
-    private var recent: [RowChange] = []
+    private var unappliedChanges: [RowChange] = []
     package var store: StoreID
     /// The fencing epoch.
     var epoch: UInt64 = 0
@@ -386,32 +382,32 @@ package struct StoreCatalog: Sendable {
         self.store = store
     }
 
-    /// The maximum number of changes in `recent`, so that a reader can apply them quickly.
-    private static let recentMax = 1024
+    /// The maximum number of changes in `unappliedChanges`, so that a reader can apply them quickly.
+    private static let unappliedChangesMax = 1024
 
     /// Publishes the changes of a committed transaction.
     ///
-    /// `present` supplies the writer's memtables, which already include these changes. They replace the catalog's once
-    /// `recent` is full.
-    mutating func add(_ changes: [RowChange], to present: @autoclosure () -> (Memtable, Memtable?)) {
-        if recent.count < Self.recentMax {
-            recent += changes
+    /// `memtables` supplies the writer's memtables, which already include these changes. They replace the catalog's
+    /// once `unappliedChanges` is full.
+    mutating func add(_ changes: [RowChange], to memtables: @autoclosure () -> (Memtable, Memtable?)) {
+        if unappliedChanges.count < Self.unappliedChangesMax {
+            unappliedChanges += changes
         } else {
-            recent.removeAll(keepingCapacity: true)
-            (memtable, later) = present()
+            unappliedChanges.removeAll(keepingCapacity: true)
+            (memtable, nextMemtable) = memtables()
         }
     }
 
-    /// Applies `recent`, and returns the changes since the last checkpoint and those since the background checkpoint
-    /// began, if one is in progress.
-    var present: (memtable: Memtable, later: Memtable?) {
+    /// Applies `unappliedChanges`, and returns the changes since the last checkpoint and those since the background
+    /// checkpoint began, if one is in progress.
+    var currentMemtables: (memtable: Memtable, nextMemtable: Memtable?) {
         mutating get {
-            for change in recent {
+            for change in unappliedChanges {
                 memtable.apply(change)
-                later?.apply(change)
+                nextMemtable?.apply(change)
             }
-            recent.removeAll(keepingCapacity: true)
-            return (memtable, later)
+            unappliedChanges.removeAll(keepingCapacity: true)
+            return (memtable, nextMemtable)
         }
     }
 
@@ -420,27 +416,27 @@ package struct StoreCatalog: Sendable {
     /// A reader starts again if its commit is older than the last checkpoint, or contains a new table for which
     /// ``databases`` has no handle yet.
     mutating func memtable(above number: UInt64) -> Memtable? {
-        let (memtable, later) = present
+        let (memtable, nextMemtable) = currentMemtables
         if number == checkpoint { return memtable }
         guard number > checkpoint else { return nil }
         // The reader sees a checkpoint that has committed but is not published yet. A background checkpoint lacks the
-        // changes in `later`, whereas a synchronous one contains everything.
-        if let later { return later }
+        // changes in `nextMemtable`, whereas a synchronous one contains everything.
+        if let nextMemtable { return nextMemtable }
         return memtable.tables.allSatisfy { databases[$0.table] != nil } ? Memtable() : nil
     }
 
     /// Records that a background checkpoint of `memtable`, which holds all changes so far, has begun.
-    mutating func beginLater(_ memtable: Memtable) {
-        recent.removeAll(keepingCapacity: true)
-        (self.memtable, later) = (memtable, Memtable())
+    mutating func beginBackgroundCheckpoint(_ memtable: Memtable) {
+        unappliedChanges.removeAll(keepingCapacity: true)
+        (self.memtable, nextMemtable) = (memtable, Memtable())
     }
 
     /// Records that the background checkpoint has succeeded.
     mutating func completeBackgroundCheckpoint() {
-        (memtable, later) = (present.later ?? Memtable(), nil)
+        (memtable, nextMemtable) = (currentMemtables.nextMemtable ?? Memtable(), nil)
         checkpoint += 1
     }
 
     /// Records that the background checkpoint has failed.
-    mutating func dropLater() { later = nil }
+    mutating func abortBackgroundCheckpoint() { nextMemtable = nil }
 }

@@ -20,16 +20,16 @@ struct StoreJournal: ~Copyable {
     private let failures = LogThrottle()
     private var journal: Journal?
     /// How many small transactions still go to the data file before a journal is created; nil if none will be created.
-    private var transactionsLeft: Int?
+    private var transactionsUntilCreation: Int?
     /// A reusable buffer for everything in a record except the values.
-    private var start: [UInt8] = []
+    private var headerBuffer: [UInt8] = []
     /// The number of the last record.
-    var last: UInt64 = 0
+    var lastRecord: UInt64 = 0
 
     /// Whether the last write was declined because the record did not fit into the active file.
     private(set) var isFileFull = false
     /// Whether the next checkpoint must remove the journal's files, for a compaction or because the disk is full.
-    private(set) var isInTheWay = false
+    private(set) var isRemovalScheduled = false
 
     /// Creates a journal without files.
     ///
@@ -38,7 +38,7 @@ struct StoreJournal: ~Copyable {
         self.directory = directory
         limits = Journal.Limits(fileSizeBytes: options.journalFileBytes)
         logger = options.logger
-        transactionsLeft = isReplica ? nil : options.transactionsBeforeJournal
+        transactionsUntilCreation = isReplica ? nil : options.transactionsBeforeJournal
     }
 
     /// The journal's identity; nil if there are no files.
@@ -57,7 +57,7 @@ struct StoreJournal: ~Copyable {
     /// Whether the next transaction, unless it is large, takes only one write and one sync.
     var hasRoom: Bool {
         switch journal {
-        case .some(let journal): journal.hasRoom(contentSize: AppendCall.shortBytesMax + 16 << 10)
+        case .some(let journal): journal.hasRoom(contentSize: AppendCall.inlineBytesMax + 16 << 10)
         case nil: false
         }
     }
@@ -79,33 +79,37 @@ struct StoreJournal: ~Copyable {
     /// it; if that would have been necessary, ``isFileFull`` is set.
     mutating func write(
         _ changes: [RowChange],
-        _ transaction: UInt64,
+        transaction: UInt64,
         after commit: UInt64,
         onlyRemoves: Bool,
         staysInFile: Bool
     ) throws(JournalError) -> Bool {
         isFileFull = false
         // Loop by index, since an iterator would copy each change.
-        guard let left = transactionsLeft,
+        guard let left = transactionsUntilCreation,
             changes.indices.reduce(0, { $0 + changes[$1].value.count }) <= Self.recordSizeMax
         else { return false }
         guard var journal = journal.take() else {
-            transactionsLeft = max(0, left - 1)
+            transactionsUntilCreation = max(0, left - 1)
             return false
         }
         journal.beginRecord()
-        start.removeAll(keepingCapacity: true)
-        start.append(bigEndian: transaction)
-        journal.add(start.span)
+        headerBuffer.removeAll(keepingCapacity: true)
+        headerBuffer.append(bigEndian: transaction)
+        journal.add(headerBuffer.span)
         for index in changes.indices {
-            let added = start.count
-            changes[index].encodeHeader(to: &start)
-            journal.add(start.span.extracting(added...))
+            let added = headerBuffer.count
+            changes[index].encodeHeader(to: &headerBuffer)
+            journal.add(headerBuffer.span.extracting(added...))
             let value = changes[index].value
             journal.add(value.span)
         }
         do throws(JournalError) {
-            last = try journal.write(mark: Self.mark(commit), usesReserve: onlyRemoves, staysInFile: staysInFile)
+            lastRecord = try journal.write(
+                mark: Self.commitTag(commit),
+                usesReserve: onlyRemoves,
+                staysInFile: staysInFile
+            )
         } catch {
             self.journal = consume journal
             isFileFull = error == .full && staysInFile
@@ -120,7 +124,7 @@ struct StoreJournal: ~Copyable {
     /// bits.
     ///
     /// If the data file has lost its `journal` row, recovery uses these tags to decide which records to replay.
-    static func mark(_ commit: UInt64) -> UInt32 { UInt32(truncatingIfNeeded: commit) }
+    static func commitTag(_ commit: UInt64) -> UInt32 { UInt32(truncatingIfNeeded: commit) }
 
     // MARK: Checkpoints
 
@@ -129,15 +133,15 @@ struct StoreJournal: ~Copyable {
     /// Call it before the checkpoint that will first refer to the journal.
     ///
     /// - Returns: Whether files were created.
-    mutating func makeWhereDue() -> Bool {
-        guard id == nil, transactionsLeft == 0 else { return false }
+    mutating func createIfDue() -> Bool {
+        guard id == nil, transactionsUntilCreation == 0 else { return false }
         guard !FileSystem.copiesOnWrite(at: directory) else {
             logger.notice("The store has no journal on a copy-on-write file system: small writes are slower")
-            transactionsLeft = nil
+            transactionsUntilCreation = nil
             return false
         }
         do throws(JournalError) {
-            journal = try Journal.create(in: directory, first: last + 1, limits: limits, prefersDirect: true)
+            journal = try Journal.create(in: directory, first: lastRecord + 1, limits: limits, prefersDirect: true)
             FaultPoint.reach(.journalMake)
             return true
         } catch {
@@ -146,7 +150,7 @@ struct StoreJournal: ~Copyable {
                 logger.notice("The store goes on without a journal", metadata: ["holdfast.error": "\(error)"])
             }
             // The cause can be temporary, such as a full disk or too many open files.
-            transactionsLeft = Self.transactionsBeforeRetry
+            transactionsUntilCreation = Self.transactionsBeforeRetry
             return false
         }
     }
@@ -154,7 +158,7 @@ struct StoreJournal: ~Copyable {
     /// Whether a checkpoint is due because a journal file has filled up.
     var needsCheckpoint: Bool {
         switch journal {
-        case .some(let journal): !isInTheWay && journal.hasFullFile
+        case .some(let journal): !isRemovalScheduled && journal.hasFullFile
         case nil: false
         }
     }
@@ -169,13 +173,13 @@ struct StoreJournal: ~Copyable {
     /// Marks the journal for removal at the next checkpoint, so that the data file can use its space on a full disk.
     ///
     /// A new journal is created after another 1,000 small transactions.
-    mutating func makeWay() {
-        isInTheWay = id != nil
-        if transactionsLeft != nil { transactionsLeft = Self.transactionsBeforeRetry }
+    mutating func scheduleRemoval() {
+        isRemovalScheduled = id != nil
+        if transactionsUntilCreation != nil { transactionsUntilCreation = Self.transactionsBeforeRetry }
     }
 
-    /// Ends the delay that ``makeWay()`` has begun, so that the next checkpoint creates a journal.
-    mutating func resume() { if transactionsLeft != nil { transactionsLeft = 0 } }
+    /// Ends the delay that ``scheduleRemoval()`` has begun, so that the next checkpoint creates a journal.
+    mutating func scheduleCreation() { if transactionsUntilCreation != nil { transactionsUntilCreation = 0 } }
 
     /// The disk space that the journal's files occupy, in bytes.
     var diskBytes: Int64 { id == nil ? 0 : Int64(limits.files * limits.fileSizeBytes) }
@@ -184,7 +188,7 @@ struct StoreJournal: ~Copyable {
 
     /// Removes the journal's files; all their records must already be durable in the data file.
     mutating func remove() {
-        isInTheWay = false
+        isRemovalScheduled = false
         if journal.take() != nil { FaultPoint.reach(.journalEnd) }
         do throws(JournalError) {
             try Journal.removeFiles(in: directory)

@@ -19,13 +19,13 @@ extension StoreTransaction {
     /// Checks once whether the whole batch fits within the limits, so that the per-call checks can be skipped.
     ///
     /// If it does not, each call is checked individually.
-    func findRoomForAll(_ calls: [AppendCall]) {
+    func precheckCapacity(for calls: [AppendCall]) {
         // An error only disables the shortcut: the append that caused it gets the same error from its own check.
         core.hasRoomForAll =
-            core.spaceRefusal == nil && !core.isReplicated && !core.superblock.hasWAL && (try? fit(calls)) == true
+            core.spaceRefusal == nil && !core.isReplicated && !core.superblock.hasWAL && (try? allFit(calls)) == true
     }
 
-    private func fit(_ calls: [AppendCall]) throws(HoldfastError) -> Bool {
+    private func allFit(_ calls: [AppendCall]) throws(HoldfastError) -> Bool {
         guard let first = calls.first else { return true }
         if calls.count == 1, first.regions.count == 1, core.totalLimits == .unlimited {
             let (bytes, entries) = (UInt64(first.storedBytesMax), UInt64(first.writes.count))
@@ -89,7 +89,7 @@ extension StoreTransaction {
         }
         let first = queue.row.nextPosition + UInt64(queue.singles.count)
         // Move the writes into a local variable to avoid Swift's exclusivity check on every access.
-        var singles = Singles()
+        var singles = SingleWriteBuffer()
         swap(&singles, &queue.singles)
         var (accepted, bytes) = (0, 0)
         for index in start..<calls.count {
@@ -97,7 +97,8 @@ extension StoreTransaction {
             guard call.isSingle, call.regions[0] == queue.region, call.ifEpoch == nil || call.ifEpoch == core.epoch,
                 singles.hasRoom(for: call.writes.rawBytes)
             else { break }
-            let numbered = call.new.isEmpty ? call.single : try? number(call.new, in: [queue], at: call.enqueuedAt)
+            let numbered =
+                call.new.isEmpty ? call.single : try? assignIdentities(to: call.new, in: [queue], at: call.enqueuedAt)
             guard let write = numbered?[0], let seen = queue.seen(of: write.origin),
                 seen.ranges.accept(incarnation: write.incarnation, sequence: write.sequence)
             else { break }
@@ -108,7 +109,7 @@ extension StoreTransaction {
         swap(&singles, &queue.singles)
         if accepted > 0 {
             queue.tally.accept(accepted, bytes: bytes)
-            change(queue)
+            markDirty(queue)
         }
         return first..<first + UInt64(accepted)
     }
@@ -129,19 +130,19 @@ extension StoreTransaction {
             error.count = core.epoch
             throw error
         }
-        let call = call.new.isEmpty ? call : try number(call)
+        let call = call.new.isEmpty ? call : try assignIdentities(to: call)
         var admissions = try call.regions.map { region throws(HoldfastError) in
             try admit(call, to: try queue(region))
         }
-        try findRoom(call, &admissions)
-        return try admissions.map { admission throws(HoldfastError) in try take(call, admission) }
+        try checkCapacity(for: call, admissions: &admissions)
+        return try admissions.map { admission throws(HoldfastError) in try enqueue(call, admission) }
     }
 
     /// Checks that each queue has room for the call, and decides which entries must leave for it.
     ///
     /// An error for a call that can never fit takes precedence over the others, so that the caller does not wait in
     /// vain.
-    private mutating func findRoom(_ call: AppendCall, _ admissions: inout [Admission]) throws(HoldfastError) {
+    private mutating func checkCapacity(for call: AppendCall, admissions: inout [Admission]) throws(HoldfastError) {
         guard !core.hasRoomForAll || call.turn != nil, admissions.contains(where: { $0.accepted > 0 }) else { return }
         let earlierRefusal = call.turn?.earlierRefusal(in: call.regions)
         var refusal = earlierRefusal ?? core.spaceRefusal
@@ -155,7 +156,7 @@ extension StoreTransaction {
                     now: call.enqueuedAt
                 )
             } catch {
-                guard error.isWantOfRoom else { throw error }
+                guard error.isTemporarilyFull else { throw error }
                 refusal = refusal ?? error
             }
         }
@@ -165,7 +166,7 @@ extension StoreTransaction {
                 total = try totalExcess(admissions.map { ($0.queue.region, $0.bytes, UInt64($0.accepted)) })
             }
         } catch {
-            guard error.isWantOfRoom else { throw error }
+            guard error.isTemporarilyFull else { throw error }
             refusal = refusal ?? error
         }
         if let refusal {
@@ -174,8 +175,8 @@ extension StoreTransaction {
         }
         for index in admissions.indices where !total.isEmpty {
             guard let more = total[admissions[index].queue.region] else { continue }
-            if let entries = more.entriesAtMost { admissions[index].excess.keep(entries: entries) }
-            if let stored = more.storedAtMost { admissions[index].excess.keep(stored: stored) }
+            if let entries = more.entriesAtMost { admissions[index].excess.limit(entries: entries) }
+            if let stored = more.storedAtMost { admissions[index].excess.limit(storedBytes: stored) }
         }
     }
 
@@ -203,7 +204,7 @@ extension StoreTransaction {
     }
 
     private mutating func admit(_ call: AppendCall, to queue: QueueState) throws(HoldfastError) -> Admission {
-        let (duplicates, departed) = try findDuplicates(call, queue)
+        let (duplicates, departed) = try findDuplicates(of: call, in: queue)
         var admission = Admission(queue: queue, duplicates: duplicates, accepted: call.writes.count - duplicates.count)
         if admission.accepted == 0 { admission.departed = departed }
         return admission
@@ -213,14 +214,14 @@ extension StoreTransaction {
     ///
     /// `departed` is the identity of the first previously accepted write if all their originals have left the queue.
     private mutating func findDuplicates(
-        _ call: AppendCall,
-        _ queue: QueueState
+        of call: AppendCall,
+        in queue: QueueState
     ) throws(HoldfastError) -> (indexes: [Int], departed: WriteIdentity?) {
         var duplicates = call.writes.repeated
-        var repeated: RepeatedWrites?
+        var repeated: SuspectedDuplicates?
         var departed: WriteIdentity?
         for run in call.runs {
-            let state = try seen(queue, run.origin)
+            let state = try deduplicationState(of: queue, origin: run.origin)
             if state.ranges.isNew(incarnation: run.incarnation, first: run.firstSequence, last: run.lastSequence) {
                 continue
             }
@@ -233,7 +234,7 @@ extension StoreTransaction {
                 guard isSeen || seen.isForgotten(number) else { continue }
                 let identity = WriteIdentity(origin: run.origin, incarnation: run.incarnation, sequence: sequence)
                 if call.duplicateRule != .identity {
-                    repeated = repeated ?? RepeatedWrites(call)
+                    repeated = repeated ?? SuspectedDuplicates(call)
                     repeated?.add(identity, at: index, isForgotten: !isSeen)
                 } else if !isSeen {
                     throw .belowFloor(queue.region, identity, index, floor: seen.floor)
@@ -242,7 +243,7 @@ extension StoreTransaction {
             }
         }
         if var repeated {
-            try find(&repeated, in: queue)
+            try findOriginals(of: &repeated, in: queue)
             if let refusal = repeated.refusal(by: queue) { throw refusal }
             departed = repeated.departed
         }
@@ -250,25 +251,27 @@ extension StoreTransaction {
         return (duplicates, departed)
     }
 
-    private mutating func take(_ call: AppendCall, _ admission: Admission) throws(HoldfastError) -> AppendReceipt {
+    private mutating func enqueue(_ call: AppendCall, _ admission: Admission) throws(HoldfastError) -> AppendReceipt {
         let queue = admission.queue
         let droppedBefore = queue.row.counters.dropped
         let events = try drop(admission.excess, from: queue, now: call.enqueuedAt)
         let dropped = queue.row.counters.dropped - droppedBefore
         let first = queue.row.nextPosition + UInt64(queue.singles.count)
-        remember(call, admission)
+        recordIdentities(of: call, admission)
         if admission.accepted > 0 {
             if let single = call.single.first {
-                try queueSingle(single, enqueuedAt: call.enqueuedAt, queue)
+                try bufferSingleWrite(single, enqueuedAt: call.enqueuedAt, in: queue)
             } else {
-                try storeSingles(queue)
+                try flushSingleWrites(of: queue)
                 try storeFrames(call, admission)
             }
         }
         touch(queue)
         queue.tally.accept(admission.accepted, bytes: call.rawBytes(without: admission.duplicates))
         queue.tally.duplicates += admission.duplicates.count
-        if let identity = admission.departed, let seen = queue.seen(of: identity.origin), seen.mustReport(identity) {
+        if let identity = admission.departed, let seen = queue.seen(of: identity.origin),
+            seen.shouldLogDuplicate(identity)
+        {
             queue.tally.departed.append(identity)
         }
         return AppendReceipt(
@@ -300,7 +303,8 @@ extension StoreTransaction {
     // MARK: Identities
 
     /// Returns a queue's deduplication state for `origin`, and loads it from the table `seen` on first use.
-    mutating func seen(_ queue: QueueState, _ origin: RegionID) throws(HoldfastError) -> SeenState {
+    mutating func deduplicationState(of queue: QueueState, origin: RegionID) throws(HoldfastError) -> DeduplicationState
+    {
         if let known = queue.seen(of: origin) { return known }
         let table = Table.seen(queue.row.number)
         var floor: SeenRanges.Number?
@@ -323,7 +327,7 @@ extension StoreTransaction {
     }
 
     /// Adds the identities of the append's accepted writes to the queue's deduplication state.
-    private func remember(_ call: AppendCall, _ admission: Admission) {
+    private func recordIdentities(of call: AppendCall, _ admission: Admission) {
         guard admission.accepted > 0 else { return }
         var nextDuplicate = 0
         let (duplicates, runs) = (admission.duplicates, call.runs)
@@ -357,7 +361,7 @@ extension StoreTransaction {
     }
 
     /// Writes the rows of the table `seen` that changed.
-    mutating func storeSeen() throws(HoldfastError) {
+    mutating func storeDeduplicationRows() throws(HoldfastError) {
         for queue in core.touchedQueues where !queue.isRemoved {
             let seen = queue.seen
             for index in seen.indices { try store(&seen[index].ranges, of: seen[index], in: queue.seenTable) }
@@ -369,7 +373,7 @@ extension StoreTransaction {
     /// `ranges` is `seen.ranges`. Passing it `inout` makes Swift check exclusive access once instead of at each use.
     private mutating func store(
         _ ranges: inout SeenRanges,
-        of seen: SeenState,
+        of seen: DeduplicationState,
         in table: Table
     ) throws(HoldfastError) {
         guard ranges.hasChanges else { return }
@@ -384,6 +388,6 @@ extension StoreTransaction {
             let fields = SeenRow.floor(floor.incarnation, floor.sequence)
             try put(fields, key: Key.seenFloor(seen.origin), in: table)
         }
-        ranges.noteStored()
+        ranges.markClean()
     }
 }

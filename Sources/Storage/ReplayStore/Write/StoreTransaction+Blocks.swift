@@ -9,26 +9,28 @@ extension StoreTransaction {
     /// Buffers a single write so that it shares a frame with the single writes of other callers.
     ///
     /// The frame is encoded and stored when it is full or when the transaction ends.
-    mutating func queueSingle(
+    mutating func bufferSingleWrite(
         _ write: consuming OutstandingWrite,
         enqueuedAt time: Timestamp,
-        _ queue: QueueState
+        in queue: QueueState
     ) throws(HoldfastError) {
-        if !queue.singles.hasRoom(for: write.rawBytes) { try storeSingles(queue) }
+        if !queue.singles.hasRoom(for: write.rawBytes) { try flushSingleWrites(of: queue) }
         queue.singles.add(write, enqueuedAt: time)
-        change(queue)
+        markDirty(queue)
     }
 
-    package mutating func storeAllSingles() throws(HoldfastError) {
-        for queue in core.touchedQueues { try storeSingles(queue) }
+    package mutating func flushAllSingleWrites() throws(HoldfastError) {
+        for queue in core.touchedQueues { try flushSingleWrites(of: queue) }
     }
 
     /// Encodes the queue's buffered single writes and stores them as a block, so that later entries come after them.
-    mutating func storeSingles(_ queue: QueueState) throws(HoldfastError) {
+    mutating func flushSingleWrites(of queue: QueueState) throws(HoldfastError) {
         guard queue.singles.count > 0 else { return }
         let level = core.options.compressionLevel
-        if queue.singles.count == 1, PreparedFrame.isPlain(queue.singles.writes[0], codec: core.codec, level: level) {
-            return try storePlain(queue.singles.takeOnly(), in: queue)
+        if queue.singles.count == 1,
+            PreparedFrame.staysUncompressed(queue.singles.writes[0], codec: core.codec, level: level)
+        {
+            return try storeUncompressed(queue.singles.takeOnly(), in: queue)
         }
         let frame = PreparedFrame(
             queue.singles.writes[...],
@@ -52,13 +54,14 @@ extension StoreTransaction {
             chain: &queue.row.chain,
             skipping: skipped
         )
-        if try store(header, frame.bytes, in: queue) { noteSmallBlock(header, .frame(frame.entries), in: queue) }
+        if try store(header, frame.bytes, in: queue) { addMergeCandidate(header, .frame(frame.entries), in: queue) }
     }
 
     /// Stores a single write as an uncompressed block.
     ///
     /// The result is that of ``store(_:skipping:in:)``, without building a ``PreparedFrame`` first.
-    private mutating func storePlain(_ entry: consuming FrameContent.Entry, in queue: QueueState) throws(HoldfastError)
+    private mutating func storeUncompressed(_ entry: consuming FrameContent.Entry, in queue: QueueState)
+        throws(HoldfastError)
     {
         let time = entry.enqueuedAt
         let content = FrameContent.encode(entry.write, enqueuedAt: time)
@@ -79,7 +82,7 @@ extension StoreTransaction {
             contentLength: content.count,
             frameLength: content.count
         )
-        if try store(header, content, in: queue) { noteSmallBlock(header, .single(entry), in: queue) }
+        if try store(header, content, in: queue) { addMergeCandidate(header, .single(entry), in: queue) }
     }
 
     /// Stores a block at the end of its queue; returns the result of ``putBlock(_:_:in:)``.
@@ -96,7 +99,7 @@ extension StoreTransaction {
         queue.row.rawBytes &+= UInt64(header.rawBytes)
         queue.row.storedBytes &+= UInt64(header.blockSize + 8)
         queue.row.counters.accepted &+= entries
-        change(queue)
+        markDirty(queue)
         FaultPoint.reach(.blockPut)
         return isAppended
     }
@@ -199,14 +202,14 @@ extension StoreTransaction {
     /// Registers the block that was just appended to the queue as a candidate for merging, if it is small.
     ///
     /// A replica does not merge blocks, because they are already stored in its replicated log.
-    func noteSmallBlock(_ header: BlockHeader, _ entries: consuming SmallBlocks.Entries, in queue: QueueState) {
+    func addMergeCandidate(_ header: BlockHeader, _ entries: consuming SmallBlocks.Entries, in queue: QueueState) {
         guard SmallBlocks.isSmall(header), !core.isReplicated else { return }
         queue.smallBlocks.add(header, entries, chainAfter: queue.row.chain)
     }
 
     /// Merges one group of small blocks that are not in the data file yet; false if there is none.
-    mutating func mergeBlocks() -> Bool {
-        guard core.running == nil else { return false }
+    mutating func mergeNextGroup() -> Bool {
+        guard core.backgroundCheckpoint == nil else { return false }
         for queue in core.queues.values {
             guard let group = queue.smallBlocks.takeGroup(from: queue.row.headPosition) else { continue }
             merge(group, queue)
@@ -228,12 +231,12 @@ extension StoreTransaction {
         precondition(chain == last.chain.after, "the merged block at \(position) has other entries")
         let table = Table.queue(queue.row.number)
         core.deleteAppended(group.map { Key.number($0.positions.lowerBound) }, in: table)
-        core.change(RowChange(.append, table, key: Key.number(position), value: header.block(with: frame.bytes)))
+        core.apply(RowChange(.append, table, key: Key.number(position), value: header.block(with: frame.bytes)))
         queue.row.storedBytes -= min(queue.row.storedBytes, group.reduce(0) { $0 + $1.storedBytes })
         queue.row.storedBytes += UInt64(header.blockSize + 8)
         // The cached head entries may belong to the first of the replaced blocks.
         queue.headEntries = nil
-        change(queue)
+        markDirty(queue)
         FaultPoint.reach(.blocksMerge)
     }
 }
@@ -241,19 +244,20 @@ extension StoreTransaction {
 extension StoreCore {
     /// Whether a checkpoint is due, but small blocks remain that the next transactions should merge first.
     var isMergeDue: Bool {
-        !hasMerged && running == nil && journal.needsCheckpoint && queues.values.contains { $0.smallBlocks.hasMore }
+        !hasMergedSmallBlocks && backgroundCheckpoint == nil && journal.needsCheckpoint
+            && queues.values.contains { $0.smallBlocks.hasMore }
     }
 
     /// Merges all small blocks that are not in the data file yet.
-    func mergeAll() throws(HoldfastError) {
+    func mergeAllSmallBlocks() throws(HoldfastError) {
         var transaction = StoreTransaction(self)
-        while transaction.mergeBlocks() {}
-        if changes > 0 { try transaction.finish() }
+        while transaction.mergeNextGroup() {}
+        if changeCount > 0 { try transaction.prepareCommit() }
     }
 
     /// Clears every queue's list of merge candidates, because a checkpoint moves those blocks to the data file.
-    func forgetSmallBlocks() {
-        hasMerged = false
+    func clearMergeCandidates() {
+        hasMergedSmallBlocks = false
         for queue in queues.values { queue.smallBlocks.removeAll() }
     }
 }

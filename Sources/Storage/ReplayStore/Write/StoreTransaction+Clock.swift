@@ -6,7 +6,7 @@ extension StoreTransaction {
     package mutating func setClock(_ clock: StoreClock) {
         core.superblock.clock = clock
         core.superblockChanged = true
-        core.changes += 1
+        core.changeCount += 1
     }
 
     /// Restarts the store's clock when the store is opened, and returns it.
@@ -29,12 +29,12 @@ extension StoreTransaction {
             clock.isSetBack = true
         }
         if clock != known { setClock(clock) }
-        if let leap { try movePauses(leap.postponed) }
+        if let leap { try shiftPauseDeadlines(leap.postponed) }
         return clock
     }
 
     /// Notes how far the wall clock is ahead of the store's time, if that has changed.
-    package mutating func noteClock(wall: Timestamp, now: Timestamp) {
+    package mutating func recordClockLag(wall: Timestamp, now: Timestamp) {
         if let clock = core.superblock.clock?.updatingLag(wall: wall, now: now) { setClock(clock) }
     }
 
@@ -46,11 +46,11 @@ extension StoreTransaction {
         let clock = known.accepting(reading)
         let step = clock.now(reading.elapsed).milliseconds(since: known.now(reading.elapsed))
         setClock(clock)
-        try movePauses { $0.advanced(by: step) }
+        try shiftPauseDeadlines { $0.advanced(by: step) }
         return clock
     }
 
-    private mutating func movePauses(_ moved: (Timestamp) -> Timestamp) throws(HoldfastError) {
+    private mutating func shiftPauseDeadlines(_ moved: (Timestamp) -> Timestamp) throws(HoldfastError) {
         for region in regions { try changeRow(of: region) { $0.pausedUntil = $0.pausedUntil.map(moved) } }
     }
 }

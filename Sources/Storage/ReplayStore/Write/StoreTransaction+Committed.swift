@@ -9,7 +9,7 @@ package import ReplayFormat
 // entries differently, so no decision may depend on what is still buffered.
 
 extension StoreTransaction {
-    /// Queues the writes of the log entry at `index`; call ``storeAllSingles()`` before any other kind of change.
+    /// Queues the writes of the log entry at `index`; call ``flushAllSingleWrites()`` before any other kind of change.
     ///
     /// - Parameters:
     ///   - writes: The writes, of any number and size.
@@ -48,15 +48,15 @@ extension StoreTransaction {
         let last = first.sequence + UInt64(valid.count - 1)
         let numbered = NewWrite.numbered(valid, from: first)
         for queue in queues {
-            try seen(queue, first.origin).ranges
+            try deduplicationState(of: queue, origin: first.origin).ranges
                 .insert(incarnation: first.incarnation, first: first.sequence, last: last)
             for write in numbered {
-                try queueSingle(write, enqueuedAt: time, queue)
+                try bufferSingleWrite(write, enqueuedAt: time, in: queue)
                 queue.tally.accept(1, bytes: write.rawBytes)
             }
         }
         for queue in queues where dropsOldest(queue) && mayExceedLimits(queue, now: now) {
-            try storeAllSingles()
+            try flushAllSingleWrites()
             _ = try dropExcess(of: queue.region, now: now)
         }
     }

@@ -10,10 +10,10 @@ extension StoreTransaction {
     ///
     /// A replica calls this instead of repairing the damage. A repair is not a command in the replicated log, so making
     /// it would cause the replica to diverge.
-    func checkNoRepair(
+    func requireIntactHead(
         _ block: VerifiedBlock?,
         at position: UInt64?,
-        _ queue: QueueState
+        of queue: QueueState
     ) throws(HoldfastError) {
         let head = queue.row.headPosition
         if let header = block?.header, header.firstPosition == position, header.firstPosition <= head,
@@ -28,14 +28,14 @@ extension StoreTransaction {
                 + "entries: it has stopped, and needs a snapshot from another member.",
             region: queue.region
         )
-        throw failed(error)
+        throw abort(with: error)
     }
 
     /// Advances the head of the queue to `end`, over positions whose blocks are missing.
     ///
     /// The positions are recorded in the table `lost`, unless they are already there, as they are after a recovery.
-    mutating func passOver(
-        _ queue: QueueState,
+    mutating func skipMissingBlocks(
+        of queue: QueueState,
         before end: UInt64,
         now: Timestamp
     ) throws(HoldfastError) -> [FailoverEvent] {
@@ -48,18 +48,18 @@ extension StoreTransaction {
             isNoted = place.first...place.last == positions && (lost.reason == .damaged || lost.reason == .missing)
             return false
         }
-        guard isNoted else { return try quarantine(queue, positions, .missing, now: now) }
+        guard isNoted else { return try quarantine(in: queue, positions: positions, reason: .missing, now: now) }
         queue.row.headPosition = end
-        change(queue)
+        markDirty(queue)
         return []
     }
 
     /// Moves the head over damaged or missing positions, and adds them to the table `lost`.
     mutating func quarantine(
-        _ queue: QueueState,
-        _ positions: ClosedRange<UInt64>,
-        _ reason: LostRow.Reason,
-        _ block: [UInt8] = [],
+        in queue: QueueState,
+        positions: ClosedRange<UInt64>,
+        reason: LostRow.Reason,
+        block: [UInt8] = [],
         now: Timestamp
     ) throws(HoldfastError) -> [FailoverEvent] {
         let (first, last) = (positions.lowerBound, positions.upperBound)
@@ -68,8 +68,8 @@ extension StoreTransaction {
         queue.row.attempts = 0
         queue.row.entries -= count
         queue.row.counters.lost &+= count
-        change(queue)
-        let rawBytes = try recount(queue, without: BlockHeader.claimedRawBytes(block.span))
+        markDirty(queue)
+        let rawBytes = try recountBytes(of: queue, without: BlockHeader.claimedRawBytes(block.span))
         // The digest chain must resume after the lost range. Its anchor is the digest before the next block, or the
         // queue's latest digest if no block follows.
         let next = try firstBlocks(of: queue).first
@@ -97,7 +97,7 @@ extension StoreTransaction {
     /// size that its header claims, `claim`, capped at the unaccounted total.
     ///
     /// Returns the number of raw bytes that were removed.
-    mutating func recount(_ queue: QueueState, without claim: UInt64) throws(HoldfastError) -> UInt64 {
+    mutating func recountBytes(of queue: QueueState, without claim: UInt64) throws(HoldfastError) -> UInt64 {
         var (rawBytes, storedBytes): (UInt64, UInt64) = (0, 0)
         var isWhole = true
         let (head, codec) = (queue.row.headPosition, core.codec)
@@ -119,7 +119,7 @@ extension StoreTransaction {
         let gone = isWhole ? missing : min(claim, missing)
         queue.row.rawBytes = rawBytes + (isWhole ? 0 : missing - gone)
         queue.row.storedBytes = storedBytes
-        change(queue)
+        markDirty(queue)
         return gone
     }
 }

@@ -48,7 +48,7 @@ extension StoreTransaction {
         now: Timestamp
     ) throws(HoldfastError) -> UInt64 {
         let queue = try queue(region)
-        try storeSingles(queue)
+        try flushSingleWrites(of: queue)
         try checkQueue(entries.queue, of: region)
         let before = queue.row.counters.dead
         let positions = entries.positions
@@ -74,12 +74,12 @@ extension StoreTransaction {
                 )
                 try putDeadLetter(row, at: entry.position, of: queue)
             }
-            _ = try moveHead(of: queue, .to(last.position + 1), as: .dead, now: now)
+            _ = try advanceHead(of: queue, .to(last.position + 1), as: .dead, now: now)
             FaultPoint.reach(.park)
         }
         let parked = queue.row.counters.dead &- before
         guard parked > 0 else { return 0 }
-        _ = try noteEmpty(queue, now: now)
+        _ = try recordReplayedIfEmpty(queue, now: now)
         queue.tally.parked += parked
         return parked
     }
@@ -87,7 +87,7 @@ extension StoreTransaction {
     mutating func putDeadLetter(_ row: DeadRow, at position: UInt64, of queue: QueueState) throws(HoldfastError) {
         // The identity index scans only for dead letters after the last one it has indexed. An operator may have parked
         // that one from the middle of the queue, so reset the index if the new dead letter has a lower position.
-        if position < queue.waiting.letters.next { queue.waiting.letters = IdentityIndex() }
+        if position < queue.undelivered.letters.next { queue.undelivered.letters = IdentityIndex() }
         try put(row.encoded(), key: Key.number(position), in: .dead(queue.row.number))
     }
 
@@ -114,7 +114,13 @@ extension StoreTransaction {
     ) throws(HoldfastError) -> Processed {
         let queue = try queue(region)
         let table = Table.dead(queue.row.number)
-        let chosen = try choose(selection, below: end, of: region, queue: queue.row.number, keepsValues: false)
+        let chosen = try selectDeadLetters(
+            selection,
+            below: end,
+            of: region,
+            queue: queue.row.number,
+            keepsValues: false
+        )
         guard !chosen.rows.isEmpty else { return Processed(count: 0, isLast: true) }
         var ranges = LostRanges()
         for letter in chosen.rows {
@@ -129,7 +135,7 @@ extension StoreTransaction {
         let dropped = UInt64(chosen.rows.count)
         queue.row.counters.dead -= min(queue.row.counters.dead, dropped)
         queue.row.counters.dropped &+= dropped
-        change(queue)
+        markDirty(queue)
         queue.tally.discarded += dropped
         FaultPoint.reach(.discard)
         return Processed(count: dropped, isLast: chosen.isLast)
@@ -178,7 +184,7 @@ extension StoreTransaction {
         now: Timestamp
     ) throws(HoldfastError) -> Processed {
         let queue = try queue(region)
-        let chosen = try choose(selection, below: end, of: region, queue: queue.row.number)
+        let chosen = try selectDeadLetters(selection, below: end, of: region, queue: queue.row.number)
         guard !chosen.rows.isEmpty else { return Processed(count: 0, isLast: true) }
         let retry = DeadLetterRetry(
             chosen,
@@ -197,7 +203,7 @@ extension StoreTransaction {
     /// Requeues the dead letters in `retry`; returns nil, without requeueing any, if one of them no longer exists.
     mutating func retryDead(_ region: RegionID, _ retry: DeadLetterRetry) throws(HoldfastError) -> Processed? {
         let queue = try queue(region)
-        try storeSingles(queue)
+        try flushSingleWrites(of: queue)
         guard queue.row.number == retry.queue else { return nil }
         let table = Table.dead(retry.queue)
         for position in retry.positions { guard try row(Key.number(position), in: table) != nil else { return nil } }
@@ -207,7 +213,7 @@ extension StoreTransaction {
         for frame in retry.frames { try store(frame, skipping: nil, in: queue) }
         for position in retry.positions { try delete(Key.number(position), in: table) }
         let earlier = try provenances(at: retry.positions, of: retry.queue)
-        try logRequeues(from: retry.sources(earlier), at: first, of: queue)
+        try logRequeues(from: retry.provenances(recorded: earlier), at: first, of: queue)
         releaseRequeues(from: retry.positions[0], of: queue)
         logDepartures(from: queue) { log in
             for position in retry.positions { log.add(positions: position...position, .retried) }
@@ -215,7 +221,7 @@ extension StoreTransaction {
         queue.row.counters.accepted = accepted
         queue.row.counters.retried &+= count
         queue.row.counters.dead -= min(queue.row.counters.dead, count)
-        change(queue)
+        markDirty(queue)
         queue.tally.retried += count
         FaultPoint.reach(.retry)
         return Processed(count: count, isLast: retry.isLast)

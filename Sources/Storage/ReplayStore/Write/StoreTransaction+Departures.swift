@@ -6,16 +6,16 @@ internal import ReplayFormat
 extension StoreTransaction {
     /// Applies `body` to a queue's departure log, whose row is written once, when the transaction ends.
     mutating func logDepartures(from queue: QueueState, _ body: (inout DepartureLog) -> Void) {
-        body(&core.changesKept.departures[queue.row.number, default: DepartureLog()])
+        body(&core.retainedChanges.departures[queue.row.number, default: DepartureLog()])
         queue.hasNewDepartures = true
-        change(queue)
+        markDirty(queue)
     }
 
     /// Adds the block's entries at `positions` to the departure log, unless they were delivered or became dead letters.
-    mutating func log(
-        _ positions: ClosedRange<UInt64>,
+    mutating func logDepartures(
+        at positions: ClosedRange<UInt64>,
         of block: VerifiedBlock,
-        _ queue: QueueState,
+        from queue: QueueState,
         as departure: Departure
     ) {
         guard case .undelivered(let reason) = departure else { return }
@@ -31,7 +31,7 @@ extension StoreTransaction {
     }
 
     /// Adds all entries of a queue to the departure log, unless they were delivered or became dead letters.
-    mutating func logAll(of queue: QueueState, as departure: Departure) throws(HoldfastError) {
+    mutating func logAllDepartures(from queue: QueueState, as departure: Departure) throws(HoldfastError) {
         // Log nothing under write-ahead replication: its reset discards queues of any length, and reading them would
         // take too long.
         guard case .undelivered = departure, !core.superblock.hasWAL else { return }
@@ -44,10 +44,10 @@ extension StoreTransaction {
             }
             guard let block = found, block.header.lastPosition >= max(start, queue.row.headPosition) else { return }
             let header = block.header
-            log(
-                max(header.firstPosition, queue.row.headPosition)...header.lastPosition,
+            logDepartures(
+                at: max(header.firstPosition, queue.row.headPosition)...header.lastPosition,
                 of: block,
-                queue,
+                from: queue,
                 as: departure
             )
             next = header.lastPosition + 1
@@ -55,7 +55,7 @@ extension StoreTransaction {
     }
 
     mutating func storeDepartures(of queue: QueueState) throws(HoldfastError) {
-        guard let log = core.changesKept.departures[queue.row.number] else { return }
+        guard let log = core.retainedChanges.departures[queue.row.number] else { return }
         try put(log.encoded(), key: DepartureLog.key(queue: queue.row.number), in: .superblock)
     }
 }

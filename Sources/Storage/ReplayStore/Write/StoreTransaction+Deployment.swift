@@ -38,7 +38,7 @@ extension StoreTransaction {
         for region in regions where !wanted.contains(region) {
             let queue = try queue(region)
             try removeRegion(region, now: now)
-            if continuesPositions { try recordEnd(of: queue, now: now) }
+            if continuesPositions { try recordLastPosition(of: queue, now: now) }
         }
         if let limits {
             let all = regions.map { ($0, limits) }
@@ -55,7 +55,7 @@ extension StoreTransaction {
     }
 
     /// Makes sure that a row of `lost`, if necessary one without entries, has the last position of a removed queue.
-    private mutating func recordEnd(of queue: QueueState, now: Timestamp) throws(HoldfastError) {
+    private mutating func recordLastPosition(of queue: QueueState, now: Timestamp) throws(HoldfastError) {
         let last = queue.row.nextPosition - 1
         guard try lastRecordedPosition(of: queue.region) < last else { return }
         let row = LostRow(reason: .removed, at: now, entries: 0, rawBytes: 0, anchor: .zero)
@@ -114,14 +114,14 @@ extension StoreTransaction {
         try put(settings.encoded(), key: Key.replaySettings(region), in: .controller)
         // Force the controller's time to be stored too. If recovery finds two copies of this row's page, the time shows
         // which is newer.
-        touch()
-        change(queue)
+        forceCommit()
+        markDirty(queue)
     }
 
     /// Clears the `needsResync` flag of a region that was brought up to date by other means than replay.
     package mutating func clearResync(_ region: RegionID) throws(HoldfastError) {
         try changeRow(of: region) { $0.needsResync = false }
-        try forgetMarkByMove(of: try queue(region))
+        try clearMoveAsResyncCause(of: try queue(region))
         try forgetUnqueued(of: region)
     }
 
@@ -133,6 +133,6 @@ extension StoreTransaction {
         let queue = try queue(region)
         let before = queue.row
         body(&queue.row)
-        if queue.row != before { change(queue) }
+        if queue.row != before { markDirty(queue) }
     }
 }

@@ -16,7 +16,7 @@ extension StoreTransaction {
         now: Timestamp
     ) throws(HoldfastError) -> DrainReceipt {
         let queue = try queue(region)
-        try storeSingles(queue)
+        try flushSingleWrites(of: queue)
         var entries: [QueueEntry] = []
         var events: [FailoverEvent] = []
         var bytes = 0
@@ -33,15 +33,15 @@ extension StoreTransaction {
                     part.append(entry)
                 }
                 guard let last = part.last else { break }
-                events += try moveHead(of: queue, .to(last.position + 1), as: .undelivered(.drained), now: now)
+                events += try advanceHead(of: queue, .to(last.position + 1), as: .undelivered(.drained), now: now)
                 entries += part
             } catch {
                 // If a damaged block cannot be removed, succeed with the entries that were drained before it, if any.
-                guard !entries.isEmpty, isRefusal(error) else { throw error }
+                guard !entries.isEmpty, clearFailureIfRecoverable(error) else { throw error }
                 break
             }
         }
-        events += try noteDrained(UInt64(entries.count), from: queue, now: now)
+        events += try recordDrained(UInt64(entries.count), from: queue, now: now)
         return DrainReceipt(entries: entries, remaining: queue.row.entries, events: events)
     }
 
@@ -52,15 +52,15 @@ extension StoreTransaction {
         now: Timestamp
     ) throws(HoldfastError) -> AcknowledgeReceipt {
         let queue = try queue(region)
-        try storeSingles(queue)
+        try flushSingleWrites(of: queue)
         let before = queue.row
         try checkQueued(position, queue, "Nothing was removed.")
         var events: [FailoverEvent] = []
         if position >= before.headPosition {
-            events = try moveHead(of: queue, .to(position + 1), as: .undelivered(.drained), now: now)
+            events = try advanceHead(of: queue, .to(position + 1), as: .undelivered(.drained), now: now)
         }
         let drained = queue.row.counters.drained &- before.counters.drained
-        events += try noteDrained(drained, from: queue, now: now)
+        events += try recordDrained(drained, from: queue, now: now)
         return AcknowledgeReceipt(
             region: region,
             acknowledged: drained,
@@ -70,7 +70,7 @@ extension StoreTransaction {
         )
     }
 
-    private mutating func noteDrained(
+    private mutating func recordDrained(
         _ count: UInt64,
         from queue: QueueState,
         now: Timestamp
@@ -78,7 +78,7 @@ extension StoreTransaction {
         guard count > 0 else { return [] }
         let events = try record(.replayed(entries: count), of: queue.region, now: now)
         if queue.row.entries == 0 { queue.row.acknowledgedSinceEmpty = 0 }
-        change(queue)
+        markDirty(queue)
         queue.tally.drained += count
         FaultPoint.reach(.drain)
         return events
@@ -99,7 +99,12 @@ extension StoreTransaction {
         now: Timestamp
     ) throws(HoldfastError) -> [FailoverEvent] {
         let before = queue.row
-        var events = try moveHead(of: queue, move, as: .undelivered(reason == .expired ? .expired : .dropped), now: now)
+        var events = try advanceHead(
+            of: queue,
+            move,
+            as: .undelivered(reason == .expired ? .expired : .dropped),
+            now: now
+        )
         let dropped = queue.row.counters.dropped &- before.counters.dropped
         guard dropped > 0 else { return events }
         let lost = LostRow(
@@ -109,7 +114,7 @@ extension StoreTransaction {
             rawBytes: before.rawBytes &- queue.row.rawBytes,
             anchor: .zero
         )
-        try noteDropped(before.headPosition...(queue.row.headPosition - 1), lost, of: queue)
+        try recordDropped(before.headPosition...(queue.row.headPosition - 1), lost, of: queue)
         queue.tally.dropped += dropped
         FaultPoint.reach(reason == .expired ? .expire : .drop)
         if marksResync { events += try markResync(queue, now: now) }
@@ -120,7 +125,7 @@ extension StoreTransaction {
     ///
     /// A range that directly follows an earlier one with the same reason is merged into its row, so a queue that stays
     /// full does not add a row for every write.
-    private mutating func noteDropped(
+    private mutating func recordDropped(
         _ positions: ClosedRange<UInt64>,
         _ row: LostRow,
         of queue: QueueState
@@ -151,26 +156,26 @@ extension StoreTransaction {
     ///
     /// Records and returns a `resyncNeeded` event, unless the flag was already set.
     mutating func markResync(_ queue: QueueState, now: Timestamp) throws(HoldfastError) -> [FailoverEvent] {
-        try forgetMarkByMove(of: queue)
+        try clearMoveAsResyncCause(of: queue)
         guard !queue.row.needsResync else { return [] }
         queue.row.needsResync = true
-        change(queue)
+        markDirty(queue)
         return try record(.resyncNeeded, of: queue.region, now: now)
     }
 
     /// Marks a region because a move has taken entries of its queue, unless it is marked already.
-    mutating func markMovedAway(_ queue: QueueState, now: Timestamp) throws(HoldfastError) {
+    mutating func markResyncAfterMove(_ queue: QueueState, now: Timestamp) throws(HoldfastError) {
         guard !queue.row.needsResync else { return }
         _ = try markResync(queue, now: now)
-        core.changesKept.markedByMove.insert(queue.row.number)
-        core.keptChanged = true
+        core.retainedChanges.markedByMove.insert(queue.row.number)
+        core.retainedChangesAreDirty = true
     }
 
     /// Records that a move is no longer the only cause of a queue's mark.
-    mutating func forgetMarkByMove(of queue: QueueState) throws(HoldfastError) {
-        guard core.changesKept.markedByMove.remove(queue.row.number) != nil else { return }
+    mutating func clearMoveAsResyncCause(of queue: QueueState) throws(HoldfastError) {
+        guard core.retainedChanges.markedByMove.remove(queue.row.number) != nil else { return }
         // The end of the transaction writes the row again, unless it would be empty.
         try delete(RetainedChanges.markedByMoveKey, in: .superblock)
-        core.keptChanged = true
+        core.retainedChangesAreDirty = true
     }
 }

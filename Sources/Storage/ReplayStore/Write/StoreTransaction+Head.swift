@@ -66,18 +66,18 @@ extension StoreTransaction {
     ) throws(HoldfastError) -> AcknowledgeReceipt {
         if let batch { try checkQueue(batch.queue, of: region) }
         let queue = try queue(region)
-        try storeSingles(queue)
+        try flushSingleWrites(of: queue)
         let before = queue.row
         try checkQueued(position, queue, "Nothing was acknowledged.")
         var events: [FailoverEvent] = []
         if position >= before.headPosition {
-            events += try moveHead(of: queue, .to(position + 1), as: .acknowledged, now: now)
+            events += try advanceHead(of: queue, .to(position + 1), as: .acknowledged, now: now)
         }
         let acknowledged = queue.row.counters.acknowledged &- before.counters.acknowledged
         if acknowledged > 0 {
             if reportsReplay { queue.row.acknowledgedSinceEmpty &+= acknowledged }
-            change(queue)
-            events += try noteEmpty(queue, now: now)
+            markDirty(queue)
+            events += try recordReplayedIfEmpty(queue, now: now)
             queue.tally.acknowledged += acknowledged
             FaultPoint.reach(.acknowledge)
         }
@@ -91,11 +91,11 @@ extension StoreTransaction {
     }
 
     /// Records a `replayed` event if the queue is empty and entries were acknowledged since it was last empty.
-    mutating func noteEmpty(_ queue: QueueState, now: Timestamp) throws(HoldfastError) -> [FailoverEvent] {
+    mutating func recordReplayedIfEmpty(_ queue: QueueState, now: Timestamp) throws(HoldfastError) -> [FailoverEvent] {
         guard queue.row.entries == 0, queue.row.acknowledgedSinceEmpty > 0 else { return [] }
         let kind = FailoverEvent.Kind.replayed(entries: queue.row.acknowledgedSinceEmpty)
         queue.row.acknowledgedSinceEmpty = 0
-        change(queue)
+        markDirty(queue)
         return try record(kind, of: queue.region, now: now)
     }
 
@@ -112,7 +112,7 @@ extension StoreTransaction {
     /// Removes entries from the head of a queue as `move` specifies, and adds them to the counter for `departure`.
     ///
     /// A block is deleted when its last entry has left. Until then, only the head position advances within it.
-    mutating func moveHead(
+    mutating func advanceHead(
         of queue: QueueState,
         _ move: HeadMove,
         as departure: Departure,
@@ -130,7 +130,9 @@ extension StoreTransaction {
             } catch {
                 // All requested entries have been removed, so succeed. The next reader gets the error for the damaged
                 // block.
-                guard case .to(let position) = move, queue.row.headPosition >= position, isRefusal(error) else {
+                guard case .to(let position) = move, queue.row.headPosition >= position,
+                    clearFailureIfRecoverable(error)
+                else {
                     throw error
                 }
                 return events
@@ -138,23 +140,23 @@ extension StoreTransaction {
             events += found.events
             guard let block = found.block else { return events }
             let available = block.header.lastPosition - queue.row.headPosition + 1
-            let count = min(available, try countLeaving(queue, block, move))
+            let count = min(available, try removalCount(in: queue, block: block, for: move))
             guard count > 0 else {
                 // No more entries leave, so record the head entry's enqueue time as the oldest in the queue.
-                try setOldest(of: queue, block)
+                try updateOldestTime(of: queue, from: block)
                 return events
             }
-            try takeOut(count, of: block, from: queue, as: departure)
+            try removeFirstEntries(count, of: block, from: queue, as: departure)
             // Stop if the block still has queued entries, because the head has then reached its target.
             if count < available { return events }
         }
     }
 
     /// The number of entries that `move` requires to be removed from the head, which may be more than `block` has.
-    private func countLeaving(
-        _ queue: QueueState,
-        _ block: VerifiedBlock,
-        _ move: HeadMove
+    private func removalCount(
+        in queue: QueueState,
+        block: VerifiedBlock,
+        for move: HeadMove
     ) throws(HoldfastError) -> UInt64 {
         let row = queue.row
         let start = Int(row.headPosition - block.header.firstPosition)
@@ -178,7 +180,7 @@ extension StoreTransaction {
     }
 
     /// Removes the first `count` queued entries, which must all be in `block`, and deletes it if none remain.
-    private mutating func takeOut(
+    private mutating func removeFirstEntries(
         _ count: UInt64,
         of block: VerifiedBlock,
         from queue: QueueState,
@@ -200,17 +202,22 @@ extension StoreTransaction {
             try deleteBlock(block.header.firstPosition, of: queue.row.number)
             queue.row.storedBytes -= min(queue.row.storedBytes, block.storedBytes)
         }
-        log(queue.row.headPosition...(queue.row.headPosition + count - 1), of: block, queue, as: departure)
+        logDepartures(
+            at: queue.row.headPosition...(queue.row.headPosition + count - 1),
+            of: block,
+            from: queue,
+            as: departure
+        )
         queue.row.oldestEnqueuedAt = oldest
         queue.row.rawBytes -= min(queue.row.rawBytes, gone)
         queue.row.headPosition += count
         queue.row.attempts = 0
         queue.row.entries -= min(queue.row.entries, count)
         queue.row.counters.add(count, departure)
-        change(queue)
+        markDirty(queue)
     }
 
-    mutating func setOldest(of queue: QueueState, _ block: VerifiedBlock) throws(HoldfastError) {
+    mutating func updateOldestTime(of queue: QueueState, from block: VerifiedBlock) throws(HoldfastError) {
         var oldest = block.header.firstEnqueuedAt
         if queue.row.headPosition > block.header.firstPosition {
             let index = Int(queue.row.headPosition - block.header.firstPosition)
@@ -218,21 +225,21 @@ extension StoreTransaction {
         }
         guard oldest != queue.row.oldestEnqueuedAt else { return }
         queue.row.oldestEnqueuedAt = oldest
-        change(queue)
+        markDirty(queue)
     }
 
     /// Removes all entries of a queue by clearing its table.
     ///
     /// For an acknowledgement, the time is proportional to the number of pages, because no entry is decoded.
     private mutating func emptyQueue(_ queue: QueueState, as departure: Departure) throws(HoldfastError) {
-        try logAll(of: queue, as: departure)
-        try empty(.queue(queue.row.number))
+        try logAllDepartures(from: queue, as: departure)
+        try clearTable(.queue(queue.row.number))
         FaultPoint.reach(.queueEmpty)
         queue.row.counters.add(queue.row.entries, departure)
         queue.row.headPosition = queue.row.nextPosition
         queue.row.attempts = 0
         (queue.row.entries, queue.row.rawBytes, queue.row.storedBytes) = (0, 0, 0)
-        change(queue)
+        markDirty(queue)
     }
 
     /// The sizes and times of the entries of the head's block, which is decoded only once.
@@ -284,7 +291,7 @@ extension StoreTransaction {
             let removed = row.hasGaps ? try nextRemoval(in: queue, from: row.headPosition) : nil
             if let removed, removed.lowerBound == row.headPosition {
                 queue.row.headPosition = min(removed.upperBound + 1, row.nextPosition)
-                change(queue)
+                markDirty(queue)
                 continue
             }
             // A damaged range ends at the next gap left by an operator's removal, which is already recorded as lost.
@@ -295,9 +302,9 @@ extension StoreTransaction {
             }
             let isDecodable = !decoding || block.flatMap { try? $0.frameEntries(core.codec) } != nil
             let isWhole = block.map { $0.header.lastPosition < row.nextPosition && isDecodable } ?? false
-            if core.isReplicated { try checkNoRepair(isWhole ? block : nil, at: first?.position, queue) }
+            if core.isReplicated { try requireIntactHead(isWhole ? block : nil, at: first?.position, of: queue) }
             guard let first else {
-                events += try passOver(queue, before: limit, now: now)
+                events += try skipMissingBlocks(of: queue, before: limit, now: now)
                 continue
             }
             if let block, isWhole {
@@ -305,23 +312,23 @@ extension StoreTransaction {
                 // they differ, remove the wrong key, and store the block again if it has queued entries.
                 let position = block.header.firstPosition
                 guard position == first.position else {
-                    try deleteMisnamed(first.position, of: row.number)
+                    try deleteBlockWithDamagedKey(first.position, of: row.number)
                     if block.header.lastPosition >= row.headPosition {
                         try putRaw(first.bytes, key: Key.number(position), in: .queue(row.number))
                     }
                     continue
                 }
                 guard position <= row.headPosition else {
-                    events += try passOver(queue, before: min(position, limit), now: now)
+                    events += try skipMissingBlocks(of: queue, before: min(position, limit), now: now)
                     continue
                 }
                 if block.header.lastPosition >= row.headPosition {
-                    if !events.isEmpty { try setOldest(of: queue, block) }
+                    if !events.isEmpty { try updateOldestTime(of: queue, from: block) }
                     return (block, events)
                 }
                 // All entries of this block have left, and the blocks after it are missing.
                 try deleteBlock(position, of: row.number)
-                _ = try recount(queue, without: 0)
+                _ = try recountBytes(of: queue, without: 0)
                 continue
             }
             // The header of a damaged block cannot be trusted, so infer its range from its neighbours and the queue's
@@ -329,11 +336,22 @@ extension StoreTransaction {
             let begin = first.position < row.nextPosition ? max(first.position, row.headPosition) : row.headPosition
             let end = second.map { $0 > begin ? min($0, limit) : limit } ?? limit
             if begin > row.headPosition {
-                events += try quarantine(queue, row.headPosition...(min(begin, limit) - 1), .missing, now: now)
+                events += try quarantine(
+                    in: queue,
+                    positions: row.headPosition...(min(begin, limit) - 1),
+                    reason: .missing,
+                    now: now
+                )
                 continue
             }
-            try deleteMisnamed(first.position, of: row.number)
-            events += try quarantine(queue, begin...max(begin, end - 1), .damaged, first.bytes, now: now)
+            try deleteBlockWithDamagedKey(first.position, of: row.number)
+            events += try quarantine(
+                in: queue,
+                positions: begin...max(begin, end - 1),
+                reason: .damaged,
+                block: first.bytes,
+                now: now
+            )
         }
         return (nil, events)
     }

@@ -24,8 +24,8 @@ extension StoreTransaction {
         /// The same for a result of `totalExcess`; there is no total limit on age.
         var totalLimit: CapacityLimit? { limit.map { $0 == .entries ? .totalEntries : .totalBytes } }
 
-        mutating func keep(entries: UInt64) { entriesAtMost = min(entries, entriesAtMost ?? .max) }
-        mutating func keep(stored: UInt64) { storedAtMost = min(stored, storedAtMost ?? .max) }
+        mutating func limit(entries: UInt64) { entriesAtMost = min(entries, entriesAtMost ?? .max) }
+        mutating func limit(storedBytes stored: UInt64) { storedAtMost = min(stored, storedAtMost ?? .max) }
     }
 
     /// Checks whether `added` entries of at most `bytes` in total fit into a queue, and returns how far the queue must
@@ -41,7 +41,7 @@ extension StoreTransaction {
         let (region, limits) = (queue.region, queue.row.limits)
         let waiting = UInt64(queue.singles.count)
         let entries = queue.row.entries + waiting
-        let stored = core.limitedBytes(queue.row) &+ UInt64(queue.singles.bytes)
+        let stored = core.bytesAgainstLimit(queue.row) &+ UInt64(queue.singles.bytes)
         guard queue.row.nextPosition < UInt64.max - waiting - added else {
             throw .full(region, limit: .position, "The queue of region '\(region)' has used every position.")
         }
@@ -59,30 +59,31 @@ extension StoreTransaction {
                     neverFits: added > limit
                 )
             }
-            excess.keep(entries: limit - added)
+            excess.limit(entries: limit - added)
         }
         if let limit = limits.bytesMax, stored &+ bytes > limit {
             guard dropsOldest(queue), bytes <= limit else {
+                let advice = Self.neverFitsAdvice(limit: limit, entries: added, "the limit")
                 throw .full(
                     region,
                     limit: .bytes,
                     "The queue of region '\(region)' holds \(stored) of at most \(limit) bytes as stored, and up to "
                         + "\(bytes) more do not fit. \(ErrorText.nothingQueued). "
-                        + "\(bytes > limit ? Self.tooMuch(limit, added, "the limit") : Self.makeRoom)",
+                        + "\(bytes > limit ? advice : Self.makeRoom)",
                     neverFits: bytes > limit
                 )
             }
-            excess.keep(stored: limit - bytes)
+            excess.limit(storedBytes: limit - bytes)
         }
-        if let cutoff = Self.cutoff(queue.row, core.superblock.clock, now: now) {
-            guard dropsOldest(queue) else { throw Self.tooOld(region, queue.row) }
+        if let cutoff = Self.expiryCutoff(queue.row, core.superblock.clock, now: now) {
+            guard dropsOldest(queue) else { throw Self.ageLimitError(region, queue.row) }
             excess.before = cutoff
         }
         return excess
     }
 
     /// The error for an append to a queue whose oldest entry has exceeded the age limit.
-    static func tooOld(_ region: RegionID, _ row: RegionRow) -> HoldfastError {
+    static func ageLimitError(_ region: RegionID, _ row: RegionRow) -> HoldfastError {
         .full(
             region,
             limit: .age,
@@ -94,7 +95,7 @@ extension StoreTransaction {
     static let makeRoom = "Wait until the region has received its queue, or raise the limit."
 
     /// The advice for a call that does not fit even into an empty queue.
-    private static func tooMuch(_ limit: UInt64, _ entries: UInt64, _ what: String) -> String {
+    private static func neverFitsAdvice(limit: UInt64, entries: UInt64, _ what: String) -> String {
         if limit == 0 { return "Raise \(what), which allows nothing." }
         return entries > 1
             ? "The call would not fit even in an empty queue. Split it, or raise \(what)."
@@ -104,7 +105,7 @@ extension StoreTransaction {
     /// The enqueue time before which entries exceed the queue's age limit; nil if no entry exceeds it.
     ///
     /// `clock` excludes periods that do not count towards an entry's age, such as the time while the machine was off.
-    static func cutoff(_ row: RegionRow, _ clock: @autoclosure () -> StoreClock?, now: Timestamp) -> Timestamp? {
+    static func expiryCutoff(_ row: RegionRow, _ clock: @autoclosure () -> StoreClock?, now: Timestamp) -> Timestamp? {
         guard let age = row.limits.ageMaxMilliseconds, row.entries > 0 else { return nil }
         let present = clock()?.referenceTime(for: row.oldestEnqueuedAt, now: now) ?? now
         let cutoff = present.advanced(by: -Int64(clamping: age))
@@ -118,7 +119,7 @@ extension StoreTransaction {
         now: Timestamp
     ) throws(HoldfastError) -> [FailoverEvent] {
         guard !excess.isNone else { return [] }
-        try storeSingles(queue)
+        try flushSingleWrites(of: queue)
         var events: [FailoverEvent] = []
         if let before = excess.before {
             events += try dropHead(of: queue, .enqueuedBefore(before), .expired, now: now)
@@ -139,7 +140,7 @@ extension StoreTransaction {
         for region in regions {
             let queue = try queue(region)
             guard queue.row.limits.overflow == .dropOldest,
-                let cutoff = Self.cutoff(queue.row, core.superblock.clock, now: now)
+                let cutoff = Self.expiryCutoff(queue.row, core.superblock.clock, now: now)
             else { continue }
             events += try drop(Excess(before: cutoff), from: queue, now: now)
         }
@@ -153,11 +154,11 @@ extension StoreTransaction {
     package mutating func dropExcess(of region: RegionID, now: Timestamp) throws(HoldfastError) -> UInt64 {
         let queue = try queue(region)
         guard queue.row.limits.overflow == .dropOldest else { return 0 }
-        try storeSingles(queue)
+        try flushSingleWrites(of: queue)
         let dropped = queue.row.counters.dropped
         let rows = core.queues.mapValues(\.row)
-        var excess = Excess(of: region, in: rows, total: core.totalLimits, bytes: core.limitedBytes)
-        excess.before = Self.cutoff(queue.row, core.superblock.clock, now: now)
+        var excess = Excess(of: region, in: rows, total: core.totalLimits, bytes: core.bytesAgainstLimit)
+        excess.before = Self.expiryCutoff(queue.row, core.superblock.clock, now: now)
         _ = try drop(excess, from: queue, now: now)
         return queue.row.counters.dropped &- dropped
     }
@@ -176,27 +177,31 @@ extension StoreTransaction {
         guard limits != .unlimited, !needs.isEmpty else { return [:] }
         var excess: [RegionID: Excess] = [:]
         if let limit = limits.bytesMax {
-            let allowed = try allowed(limit, .totalBytes, needs.map { ($0.region, $0.bytes, $0.entries) }) { queue in
-                core.limitedBytes(queue.row) &+ UInt64(queue.singles.bytes)
+            let allowed = try targetSizes(
+                limit: limit,
+                kind: .totalBytes,
+                needs: needs.map { ($0.region, $0.bytes, $0.entries) }
+            ) { queue in
+                core.bytesAgainstLimit(queue.row) &+ UInt64(queue.singles.bytes)
             }
-            for (region, bytes) in allowed { excess[region, default: Excess()].keep(stored: bytes) }
+            for (region, bytes) in allowed { excess[region, default: Excess()].limit(storedBytes: bytes) }
         }
         if let limit = limits.entriesMax {
             let needs = needs.map { ($0.region, $0.entries, entries: $0.entries) }
-            let allowed = try allowed(limit, .totalEntries, needs) { queue in
+            let allowed = try targetSizes(limit: limit, kind: .totalEntries, needs: needs) { queue in
                 queue.row.entries &+ UInt64(queue.singles.count)
             }
-            for (region, entries) in allowed { excess[region, default: Excess()].keep(entries: entries) }
+            for (region, entries) in allowed { excess[region, default: Excess()].limit(entries: entries) }
         }
         return excess
     }
 
     /// Returns a target size for each region that exceeds its allowance; throws `full` if one cannot drop entries.
-    private func allowed(
-        _ limit: UInt64,
-        _ kind: CapacityLimit,
-        _ needs: [(RegionID, UInt64, entries: UInt64)],
-        _ use: (QueueState) -> UInt64
+    private func targetSizes(
+        limit: UInt64,
+        kind: CapacityLimit,
+        needs: [(RegionID, UInt64, entries: UInt64)],
+        usage use: (QueueState) -> UInt64
     ) throws(HoldfastError) -> [RegionID: UInt64] {
         var uses: [RegionID: UInt64] = [:]
         for (region, queue) in core.queues { uses[region] = use(queue) }
@@ -213,13 +218,14 @@ extension StoreTransaction {
                 let most = shares.allowed(region, [:])
                 let unit = kind == .totalBytes ? "bytes" : "entries"
                 let otherwise = "Wait until the regions have received their queues, or raise the total limit."
+                let advice = Self.neverFitsAdvice(limit: most, entries: entries, "the total or the region's share")
                 throw .full(
                     region,
                     limit: kind,
                     "The total limit for all queues is \(limit) \(unit). Region '\(region)' can currently use "
                         + "\(allowed) of them and already uses \(own), so \(need) more do not fit. "
                         + "\(ErrorText.nothingQueued). "
-                        + "\(need > most ? Self.tooMuch(most, entries, "the total or the region's share") : otherwise)",
+                        + "\(need > most ? advice : otherwise)",
                     neverFits: need > most
                 )
             }
@@ -235,8 +241,8 @@ extension StoreTransaction {
         let key = Key.controller(ControllerRows.Name.limits.rawValue)
         try put(limits.encoded(), key: key, in: .controller)
         // Also store a new time, which identifies the newer of two copies of this row's page.
-        touch()
-        for queue in core.queues.values { change(queue) }
+        forceCommit()
+        for queue in core.queues.values { markDirty(queue) }
     }
 
     /// Sets the limits of some regions' queues, for all of these regions or for none.

@@ -10,24 +10,24 @@ internal import ReplayFormat
 
 extension StoreTransaction {
     /// Returns a copy of the append in which the store has assigned an identity to each write.
-    mutating func number(_ call: AppendCall) throws(HoldfastError) -> AppendCall {
+    mutating func assignIdentities(to call: AppendCall) throws(HoldfastError) -> AppendCall {
         var queues: [QueueState] = []
         for region in call.regions { queues.append(try queue(region)) }
         return try AppendCall(
-            try number(call.new, in: queues, at: call.enqueuedAt),
+            try assignIdentities(to: call.new, in: queues, at: call.enqueuedAt),
             to: call.regions,
             ifEpoch: call.ifEpoch,
             enqueuedAt: call.enqueuedAt,
             codec: core.codec,
             level: core.options.compressionLevel,
-            waits: call.waits,
+            waits: call.waitsForCapacity,
             turn: call.turn
         )
     }
 
     /// Assigns consecutive identities to `writes`, which none of `queues` has accepted before.
-    mutating func number(
-        _ writes: [NewWrite],
+    mutating func assignIdentities(
+        to writes: [NewWrite],
         in queues: [QueueState],
         at now: Timestamp
     ) throws(HoldfastError) -> [OutstandingWrite] {
@@ -39,9 +39,10 @@ extension StoreTransaction {
         oldest.ownOrigin = origin
         let last = try lastNumber(of: origin, in: queues, before: writes.count)
         // The store cannot tell whether it was rolled back to a snapshot or a copy while it was closed, in which case
-        // receivers have seen the next numbers already. So each opening starts at a number that is derived from the time.
-        let start = oldest.numbersFrom ?? WriteIdentity.firstSequence(at: now)
-        oldest.numbersFrom = start
+        // receivers have seen the next numbers already. So each opening starts at a number that is derived from the
+        // time.
+        let start = oldest.ownSequenceMin ?? WriteIdentity.firstSequence(at: now)
+        oldest.ownSequenceMin = start
         let first = WriteIdentity(
             origin: origin,
             incarnation: last.incarnation,
@@ -91,11 +92,11 @@ extension StoreTransaction {
         before count: Int
     ) throws(HoldfastError) -> SeenRanges.Number {
         var last = SeenRanges.Number(incarnation: 0, sequence: 0)
-        for queue in queues { last = max(last, try seen(queue, origin).ranges.last ?? last) }
+        for queue in queues { last = max(last, try deduplicationState(of: queue, origin: origin).ranges.last ?? last) }
         guard last.sequence > .max - UInt64(count) else { return last }
         // The sequence would overflow, so start a new incarnation. This happens only if a caller has appended huge
         // sequence numbers under the store's own origin.
-        guard last.incarnation < .max else { throw .noNumbers(queues[0].region, origin) }
+        guard last.incarnation < .max else { throw .sequencesExhausted(in: queues[0].region, origin: origin) }
         return SeenRanges.Number(incarnation: last.incarnation + 1, sequence: 0)
     }
 
@@ -103,7 +104,9 @@ extension StoreTransaction {
     package mutating func lastSequence(of origin: RegionID) throws(HoldfastError) -> UInt64 {
         var highest: UInt64 = 0
         for region in regions {
-            guard let last = try seen(try queue(region), origin).ranges.last, last.incarnation == 0 else { continue }
+            guard let last = try deduplicationState(of: try queue(region), origin: origin).ranges.last,
+                last.incarnation == 0
+            else { continue }
             highest = max(highest, last.sequence)
         }
         return highest
@@ -111,7 +114,7 @@ extension StoreTransaction {
 }
 
 extension HoldfastError {
-    fileprivate static func noNumbers(_ region: RegionID, _ origin: RegionID) -> Self {
+    fileprivate static func sequencesExhausted(in region: RegionID, origin: RegionID) -> Self {
         .full(
             region,
             limit: .sequence,

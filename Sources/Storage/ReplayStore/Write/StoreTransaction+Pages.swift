@@ -16,9 +16,9 @@ extension StoreTransaction {
     func verifyPages() throws(HoldfastError) {
         guard !core.arePagesVerified else { return }
         do throws(HoldfastError) {
-            try DataFile.verify(core.space.place.directory + DataFile.name, .trees)
+            try DataFile.verify(core.space.files.directory + DataFile.name, .trees)
         } catch {
-            throw failed(error)
+            throw abort(with: error)
         }
         core.arePagesVerified = true
     }
@@ -27,7 +27,7 @@ extension StoreTransaction {
     ///
     /// It can continue if the only failure was a removal that was refused because LMDB would have freed the pages of
     /// other values.
-    func isRefusal(_ error: HoldfastError) -> Bool {
+    func clearFailureIfRecoverable(_ error: HoldfastError) -> Bool {
         guard error.code == .damaged, core.failure == error else { return false }
         core.failure = nil
         return true
@@ -36,22 +36,22 @@ extension StoreTransaction {
     /// Removes every pair of a table, in time that grows with its pages.
     ///
     /// The table itself stays: if it were deleted, LMDB would close the handle that readers may be using.
-    mutating func empty(_ table: Table) throws(HoldfastError) {
+    mutating func clearTable(_ table: Table) throws(HoldfastError) {
         guard core.rows.has(table) else { return }
         let hasLargeValues: Bool
         do throws(LMDBError) {
-            hasLargeValues = try core.stored.hasLargeValues(table)
+            hasLargeValues = try core.checkpointedRows.hasLargeValues(table)
             // Verify the large values now. Otherwise damage would fail the checkpoint, and block all other regions too.
-            if hasLargeValues { try core.stored.verifyPairs(of: table) }
+            if hasLargeValues { try core.checkpointedRows.verifyPairs(of: table) }
         } catch {
-            throw failed(error)
+            throw abort(with: error)
         }
-        if hasLargeValues, try !isEachOwn(table) { try verifyPages() }
-        core.change(RowChange(.clear, table))
+        if hasLargeValues, try !valuesMatchKeys(in: table) { try verifyPages() }
+        core.apply(RowChange(.clear, table))
     }
 
     /// Whether each value in a table belongs to its key, judging by a block's header or a row's checksum.
-    private func isEachOwn(_ table: Table) throws(HoldfastError) -> Bool {
+    private func valuesMatchKeys(in table: Table) throws(HoldfastError) -> Bool {
         var isEach = true
         try scan(table) { (key, value) throws(HoldfastError) in
             switch table {

@@ -53,34 +53,38 @@ extension StoreTransaction {
             )
         }
         let queue = try queue(intent.region)
-        try storeSingles(queue)
+        try flushSingleWrites(of: queue)
         if let last = step.positions.last { try checkQueued(last.upperBound, queue, "Nothing was removed.") }
-        let count = step.advancesHead ? try move(step, queue, now: now) : try cut(step, queue, now: now)
+        let count =
+            step.advancesHead
+            ? try removeFromHead(step, of: queue, now: now) : try removeLeavingGaps(step, from: queue, now: now)
         // A move announces itself with a step without positions, so that step is recorded too.
         guard count > 0 || step.positions.isEmpty && intent.action == .move else { return 0 }
-        core.changesKept.add(Removal(intent, at: now, nextEvent: core.nextEvent, entries: count))
-        core.keptChanged = true
-        change(queue)
+        core.retainedChanges.add(Removal(intent, at: now, nextEvent: core.nextEvent, entries: count))
+        core.retainedChangesAreDirty = true
+        markDirty(queue)
         // A move also drops the writes that its target has replaced.
         if marksSource, count > 0, intent.action == .move || !intent.target.isEmpty {
-            try markMovedAway(queue, now: now)
+            try markResyncAfterMove(queue, now: now)
         }
-        _ = try noteEmpty(queue, now: now)
+        _ = try recordReplayedIfEmpty(queue, now: now)
         FaultPoint.reach(.removal)
         return count
     }
 
-    private mutating func move(_ step: RemovalStep, _ queue: QueueState, now: Timestamp) throws(HoldfastError) -> UInt64
+    private mutating func removeFromHead(_ step: RemovalStep, of queue: QueueState, now: Timestamp)
+        throws(HoldfastError) -> UInt64
     {
         guard let last = step.positions.last?.upperBound, last >= queue.row.headPosition else { return 0 }
         let before = queue.row.counters.drained
-        _ = try moveHead(of: queue, .to(last + 1), as: .undelivered(.moved), now: now)
+        _ = try advanceHead(of: queue, .to(last + 1), as: .undelivered(.moved), now: now)
         let count = queue.row.counters.drained &- before
         queue.tally.drained += count
         return count
     }
 
-    private mutating func cut(_ step: RemovalStep, _ queue: QueueState, now: Timestamp) throws(HoldfastError) -> UInt64
+    private mutating func removeLeavingGaps(_ step: RemovalStep, from queue: QueueState, now: Timestamp)
+        throws(HoldfastError) -> UInt64
     {
         let cut = try plan(step, queue)
         guard !cut.entries.isEmpty else { return 0 }
@@ -123,7 +127,7 @@ extension StoreTransaction {
         // If the head entry was removed, advance the head past the gap to the next queued entry.
         if cut.entries[0].position == queue.row.headPosition {
             queue.row.attempts = 0
-            if let block = try headBlock(of: queue, now: now).0 { try setOldest(of: queue, block) }
+            if let block = try headBlock(of: queue, now: now).0 { try updateOldestTime(of: queue, from: block) }
         }
         return count
     }
@@ -132,7 +136,7 @@ extension StoreTransaction {
         let table = Table.queue(queue.row.number)
         // Clear the caches of the old blocks. Merging the cached small blocks would restore the removed entries.
         queue.smallBlocks.removeAll()
-        (queue.headEntries, queue.waiting) = (nil, WaitingWrites())
+        (queue.headEntries, queue.undelivered) = (nil, UndeliveredWrites())
         for block in cut.blocks {
             for piece in block.pieces {
                 try putRaw(
@@ -167,7 +171,7 @@ extension StoreTransaction {
         do throws(HoldfastError) {
             cut = try plan(step, queue.row, core.codec, level: core.options.compressionLevel)
         } catch {
-            if core.isReplicated, error.code == .damaged { try checkNoRepair(nil, at: nil, queue) }
+            if core.isReplicated, error.code == .damaged { try requireIntactHead(nil, at: nil, of: queue) }
             throw error
         }
         if core.isReplicated { try checkNoneIsMissing(step, cut, queue) }
@@ -184,7 +188,9 @@ extension StoreTransaction {
             row: queue.row,
             noted: try notedGaps(of: queue.region, queue: queue.row.number).map(\.range)
         )
-        if missing.contains(where: { !gaps.missing(in: $0...$0).isEmpty }) { try checkNoRepair(nil, at: nil, queue) }
+        if missing.contains(where: { !gaps.missing(in: $0...$0).isEmpty }) {
+            try requireIntactHead(nil, at: nil, of: queue)
+        }
     }
 
     /// The first range of positions at or after `position` that an operator has removed from the queue; nil if none.
@@ -196,7 +202,7 @@ extension StoreTransaction {
                 return false
             }
         } catch {
-            if core.isReplicated, error.code == .damaged { try checkNoRepair(nil, at: nil, queue) }
+            if core.isReplicated, error.code == .damaged { try requireIntactHead(nil, at: nil, of: queue) }
             throw error
         }
         return found

@@ -20,24 +20,27 @@ extension StoreTransaction {
                 if duplicates.first == index { duplicates.removeFirst() } else { sources.append(source) }
             }
             // A move appends writes in their source order, so the first one has the lowest source position.
-            if requeue.receipt != nil, case let first?? = sources.first { try noteArrival(from: first) }
+            if requeue.receipt != nil, case let first?? = sources.first {
+                try invalidateOrderEvidence(conflictingWith: first)
+            }
             try logRequeues(from: sources, at: result.positions.lowerBound, of: try queue(region))
         }
         if let receipt = requeue.receipt {
-            core.changesKept.add(receipt)
-            core.keptChanged = true
-            touch()
+            core.retainedChanges.add(receipt)
+            core.retainedChangesAreDirty = true
+            forceCommit()
         }
         return results
     }
 
     /// Records the entries from the position `first` on as queued again, each with its provenance if that is known.
     ///
-    /// Any other entry has arrived from elsewhere. Its position orders it in this queue, but it has no time of acceptance.
+    /// Any other entry has arrived from elsewhere. Its position orders it in this queue, but it has no time of
+    /// acceptance.
     mutating func logRequeues(from sources: [Provenance?], at first: UInt64, of queue: QueueState) throws(HoldfastError)
     {
         guard !sources.isEmpty else { return }
-        try adoptRequeues()
+        try migrateRequeueRows()
         let number = queue.row.number
         let runs = zip(first..., sources).map { position, source in
             RequeueRun(
@@ -54,7 +57,7 @@ extension StoreTransaction {
 
     /// Where the dead letters at `positions`, which must be ascending, came from; nil for those that were new.
     mutating func provenances(at positions: [UInt64], of queue: UInt32) throws(HoldfastError) -> [Provenance?] {
-        try adoptRequeues()
+        try migrateRequeueRows()
         guard case .valid(trace: _?) = core.requeues else { return positions.map { _ in nil } }
         var row: RequeueRow?
         return try positions.map { (position) throws(HoldfastError) in
@@ -90,13 +93,13 @@ extension StoreTransaction {
     ///
     /// If writes with higher positions arrived earlier from the same queue of another store, that store may have been
     /// rolled back and have reused the lower position. The earlier arrivals may then be older, so they lose `isFirst`.
-    private mutating func noteArrival(from source: Provenance) throws(HoldfastError) {
+    private mutating func invalidateOrderEvidence(conflictingWith source: Provenance) throws(HoldfastError) {
         guard let store = source.store else { return }
         // The receipts usually show that no higher position has arrived, which saves reading all rows for each batch.
         let name = "\(store)/\(source.queue)"
-        let receipts = core.changesKept.moves.filter { $0.sourceQueue.prefix { $0 != " " } == name }
+        let receipts = core.retainedChanges.moves.filter { $0.sourceQueue.prefix { $0 != " " } == name }
         guard receipts.isEmpty || receipts.contains(where: { $0.through > source.position }) else { return }
-        try adoptRequeues()
+        try migrateRequeueRows()
         var changed: [RequeueRow] = []
         try scan(.superblock, from: RequeueRow.keyPrefix) { (key, value) throws(HoldfastError) in
             guard let stored = try? RequeueRow.read(key, value) else { return true }
@@ -158,7 +161,7 @@ extension StoreTransaction {
 
     /// Deletes all rows of a queue that is being removed.
     mutating func removeRequeues(of queue: UInt32) throws(HoldfastError) {
-        try adoptRequeues()
+        try migrateRequeueRows()
         try deleteRequeues(withPrefix: RequeueRow.prefix(queue: queue))
         // The queue's retries are a part of the trace.
         if case .valid(trace: _?) = core.requeues { core.requeuesChanged = true }
@@ -176,22 +179,22 @@ extension StoreTransaction {
     // MARK: The trace
 
     /// Rewrites all rows if an earlier release has changed or copied the store since they were written.
-    private mutating func adoptRequeues() throws(HoldfastError) {
+    private mutating func migrateRequeueRows() throws(HoldfastError) {
         guard case .replaced(let all) = core.requeues else { return }
         try deleteRequeues(withPrefix: RequeueRow.keyPrefix)
         // That release may also have dropped entries of a queue that a move had marked.
-        if !core.changesKept.markedByMove.isEmpty { try delete(RetainedChanges.markedByMoveKey, in: .superblock) }
-        core.changesKept.markedByMove = []
+        if !core.retainedChanges.markedByMove.isEmpty { try delete(RetainedChanges.markedByMoveKey, in: .superblock) }
+        core.retainedChanges.markedByMove = []
         for number in core.queues.values.map(\.row.number).sorted() {
             try store(all[number] ?? [], after: nil, of: number)
         }
         core.requeues = .valid(trace: nil)
-        try storeTrace()
+        try storeRequeueTrace()
     }
 
-    private mutating func storeTrace() throws(HoldfastError) {
+    private mutating func storeRequeueTrace() throws(HoldfastError) {
         guard case .valid(let stored) = core.requeues else { preconditionFailure("the rows were not rewritten") }
-        let trace = core.changesKept.requeueTrace(core.queues.values.map(\.row))
+        let trace = core.retainedChanges.requeueTrace(core.queues.values.map(\.row))
         guard trace != stored, trace != 0 || stored != nil || core.requeuesChanged else { return }
         if stored == nil { try put(RequeueLog.invalidSingleRow, key: RequeueLog.singleRowKey, in: .superblock) }
         try put([UInt8](bigEndian: trace), key: RequeueLog.traceKey, in: .superblock)
@@ -200,8 +203,8 @@ extension StoreTransaction {
 
     /// Brings the rows and their trace up to date, at the end of a transaction that has changed something.
     mutating func finishRequeues() throws(HoldfastError) {
-        try adoptRequeues()
-        if core.keptChanged || core.requeuesChanged { try storeTrace() }
+        try migrateRequeueRows()
+        if core.retainedChangesAreDirty || core.requeuesChanged { try storeRequeueTrace() }
         guard case .valid(trace: _?) = core.requeues else { return }
         for queue in core.touchedQueues where !queue.isRemoved && queue.row.headPosition > queue.requeues.dueAfter {
             try trimRequeues(of: queue)

@@ -63,7 +63,7 @@ extension StoreTransaction {
         if core.superblock.comparison.take() != nil { try delete(ComparisonReport.key, in: .superblock) }
         (core.superblock.hasWAL, core.superblockChanged) = (false, true)
         // Wake the replays, which are probing the databases.
-        for region in regions { change(try queue(region)) }
+        for region in regions { markDirty(try queue(region)) }
     }
 
     /// Sets or clears a region's resync mark, and returns the event if that is a change.
@@ -82,10 +82,10 @@ extension StoreTransaction {
     /// Drops all entries of a queue when the write-ahead log is reset, and lists them in the table `lost`.
     package mutating func discardQueue(of region: RegionID, now: Timestamp) throws(HoldfastError) -> [FailoverEvent] {
         let queue = try queue(region)
-        try storeSingles(queue)
+        try flushSingleWrites(of: queue)
         // Mark even an empty queue as changed, to wake the region's replay. After a reset, the replay must write the
         // new log ID to the region's database.
-        change(queue)
+        markDirty(queue)
         guard queue.row.entries > 0 else { return [] }
         return try dropHead(of: queue, .to(queue.row.nextPosition), .dropped, marksResync: false, now: now)
     }

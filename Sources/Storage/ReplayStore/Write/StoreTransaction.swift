@@ -15,7 +15,7 @@ package import ReplayFormat
 package struct StoreTransaction: RowReader, ~Copyable {
     package let core: StoreCore
     package var storeID: StoreID { core.superblock.store }
-    package var lastRollback: Timestamp? { core.changesKept.lastRollback(of: storeID) }
+    package var lastRollback: Timestamp? { core.retainedChanges.lastRollback(of: storeID) }
 
     init(_ core: StoreCore) {
         self.core = core
@@ -27,20 +27,20 @@ package struct StoreTransaction: RowReader, ~Copyable {
     var number: UInt64 { core.lastTransaction + 1 }
 
     /// Marks the transaction as failed with `error`, unless it has already failed, and returns `error`.
-    func failed(_ error: HoldfastError) -> HoldfastError {
+    func abort(with error: HoldfastError) -> HoldfastError {
         core.failure = core.failure ?? error
         return error
     }
 
     /// Marks the transaction as failed because of an LMDB error.
-    func failed(_ error: LMDBError) -> HoldfastError { failed(HoldfastError(error)) }
+    func abort(with error: LMDBError) -> HoldfastError { abort(with: HoldfastError(error)) }
 
     // MARK: Rows
 
     /// Creates a table, unless it exists.
-    mutating func make(_ table: Table) {
+    mutating func createTable(_ table: Table) {
         guard !core.rows.has(table) else { return }
-        core.change(RowChange(.make, table))
+        core.apply(RowChange(.make, table))
     }
 
     /// Stores a row: its fields and their checksum.
@@ -51,7 +51,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
     /// Stores `value` under `key` without adding a checksum.
     mutating func putRaw(_ value: [UInt8], key: [UInt8], in table: Table) throws(HoldfastError) {
         if !core.replace(value, key: key, in: table) {
-            core.change(RowChange(try hasPair(key, in: table) ? .put : .add, table, key: key, value: value))
+            core.apply(RowChange(try hasPair(key, in: table) ? .put : .add, table, key: key, value: value))
         }
         FaultPoint.reach(.put)
     }
@@ -64,18 +64,20 @@ package struct StoreTransaction: RowReader, ~Copyable {
     ) throws(HoldfastError) -> Bool {
         let (key, table) = (Key.number(header.firstPosition), Table.queue(header.queue))
         var kind = RowChange.Kind.append
-        if queue.endCheckpoint != core.stored.number {
+        if queue.lastKeyVerifiedAt != core.checkpointedRows.number {
             let last: [UInt8]?
-            do throws(LMDBError) { last = try core.stored.lastKey(in: table) } catch { throw failed(error) }
+            do throws(LMDBError) { last = try core.checkpointedRows.lastKey(in: table) } catch {
+                throw abort(with: error)
+            }
             if let last, !last.precedes(key) {
-                try correctLastKey(last, of: queue)
+                try repairLastKey(last, of: queue)
                 // The new block may replace the one with the wrong key.
                 if last == key { kind = .put }
             } else {
-                queue.endCheckpoint = core.stored.number
+                queue.lastKeyVerifiedAt = core.checkpointedRows.number
             }
         }
-        core.change(RowChange(kind, table, key: key, value: header.block(with: frame)))
+        core.apply(RowChange(kind, table, key: key, value: header.block(with: frame)))
         FaultPoint.reach(.put)
         return kind == .append
     }
@@ -83,23 +85,23 @@ package struct StoreTransaction: RowReader, ~Copyable {
     /// Restores the key of a queue's last block in the data file if damage has made that key too large.
     ///
     /// Otherwise the next checkpoint would sort new blocks before it, and they would appear to follow a gap.
-    private mutating func correctLastKey(_ wrong: [UInt8], of queue: QueueState) throws(HoldfastError) {
+    private mutating func repairLastKey(_ wrong: [UInt8], of queue: QueueState) throws(HoldfastError) {
         let table = Table.queue(queue.row.number)
         guard !core.isReplicated, core.memtable[table]?.pair(wrong) == nil,
-            let bytes = try core.stored.value(of: wrong, in: table),
+            let bytes = try core.checkpointedRows.value(of: wrong, in: table),
             let block = try? VerifiedBlock(bytes, store: storeID, queue: queue.row.number, firstPosition: nil)
         else { return }
         let key = Key.number(block.header.firstPosition)
         guard key.precedes(wrong) else { return }
         try verifyPages()
-        core.change(RowChange(.delete, table, key: wrong))
+        core.apply(RowChange(.delete, table, key: wrong))
         if block.header.lastPosition >= queue.row.headPosition { try putRaw(bytes, key: key, in: table) }
     }
 
     /// Deletes the key-value pair with this key, if it exists.
     package mutating func delete(_ key: [UInt8], in table: Table) throws(HoldfastError) {
         guard try hasPair(key, in: table) else { return }
-        core.change(RowChange(.delete, table, key: key))
+        core.apply(RowChange(.delete, table, key: key))
         FaultPoint.reach(.delete)
     }
 
@@ -109,9 +111,9 @@ package struct StoreTransaction: RowReader, ~Copyable {
     private func hasPair(_ key: [UInt8], in table: Table) throws(HoldfastError) -> Bool {
         if let pair = core.memtable[table]?.pair(key) { return pair.value != nil }
         do throws(LMDBError) {
-            return try core.stored.hasOwnPair(key, in: table)
+            return try core.checkpointedRows.hasOwnPair(key, in: table)
         } catch {
-            throw failed(error)
+            throw abort(with: error)
         }
     }
 
@@ -121,7 +123,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
         do throws(HoldfastError) {
             value = try core.rows.value(of: key, in: table)
         } catch {
-            throw failed(error)
+            throw abort(with: error)
         }
         guard let value else {
             try core.rows.verifyAbsence(of: key, in: table)
@@ -139,7 +141,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
         do throws(HoldfastError) {
             try core.rows.scan(table, from: start, body)
         } catch {
-            throw error.systemCall == nil ? error : failed(error)
+            throw error.systemCall == nil ? error : abort(with: error)
         }
     }
 
@@ -149,26 +151,26 @@ package struct StoreTransaction: RowReader, ~Copyable {
     /// whole transaction is then aborted.
     mutating func deleteBlock(_ position: UInt64, of queue: UInt32) throws(HoldfastError) {
         let (key, table) = (Key.number(position), Table.queue(queue))
-        var isThere: Bool
+        var exists: Bool
         do throws(HoldfastError) {
-            isThere = try hasPair(key, in: table)
+            exists = try hasPair(key, in: table)
         } catch {
-            throw refusal(error, of: position, in: table)
+            throw blockRemovalError(error, at: position, in: table)
         }
         FaultPoint.reach(.blockDelete)
-        if !isThere { isThere = try isFirst(key, in: table) }
-        guard !isThere else { return core.change(RowChange(.deleteFirst, table, key: key)) }
+        if !exists { exists = try isFirst(key, in: table) }
+        guard !exists else { return core.apply(RowChange(.deleteFirst, table, key: key)) }
         let error = HoldfastError(
             code: .damaged,
             message:
                 "The keys of 'queue/\(queue)' are out of order at \(position). Nothing was changed. Keep a copy of the "
                 + "store, and run 'holdfast check --level full'."
         )
-        throw failed(error)
+        throw abort(with: error)
     }
 
     /// Adds the block's position to an error that says that the block's pages may belong to other values.
-    private func refusal(_ error: HoldfastError, of position: UInt64, in table: Table) -> HoldfastError {
+    private func blockRemovalError(_ error: HoldfastError, at position: UInt64, in table: Table) -> HoldfastError {
         guard error.code == .damaged else { return error }
         var error = error
         error.message = "The block at position \(position) of '\(table.name)' cannot be removed. " + error.message
@@ -180,7 +182,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
     ///
     /// A newer block can have the same key. So the block is removed by its physical order in the data file rather than
     /// by key. If changes in the memtable make that ambiguous, the transaction is retried after a checkpoint.
-    mutating func deleteMisnamed(_ position: UInt64, of queue: UInt32) throws(HoldfastError) {
+    mutating func deleteBlockWithDamagedKey(_ position: UInt64, of queue: UInt32) throws(HoldfastError) {
         let (key, table) = (Key.number(position), Table.queue(queue))
         try verifyPages()
         guard core.memtable.deletesByPlace(key, in: table) else {
@@ -191,15 +193,15 @@ package struct StoreTransaction: RowReader, ~Copyable {
                     + "damaged. Nothing was changed. Keep a copy of the store, and run 'holdfast recover STORE --to NEW'."
             )
             core.needsCheckpoint = true
-            throw failed(error)
+            throw abort(with: error)
         }
         do throws(LMDBError) {
-            try core.stored.verifyPair(behind: core.memtable[table]?.front ?? [], in: table)
+            try core.checkpointedRows.verifyPair(behind: core.memtable[table]?.front ?? [], in: table)
         } catch {
-            throw refusal(failed(error), of: position, in: table)
+            throw blockRemovalError(abort(with: error), at: position, in: table)
         }
         FaultPoint.reach(.blockDelete)
-        core.change(RowChange(.deleteFirst, table, key: key))
+        core.apply(RowChange(.deleteFirst, table, key: key))
     }
 
     /// Whether a pair is the first of its table; a search can miss it if a damaged key is out of order.
@@ -221,7 +223,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
     /// The stored size of all queues.
     package var queueBytes: UInt64 { core.queues.values.reduce(0) { $0 &+ $1.row.storedBytes } }
 
-    /// A region's queue, to be changed in place; call ``change(_:)`` after each change.
+    /// A region's queue, to be changed in place; call ``markDirty(_:)`` after each change.
     package func queue(_ region: RegionID) throws(HoldfastError) -> QueueState {
         guard let queue = core.queue(of: region) else { throw .unknownRegion(region) }
         return queue
@@ -235,9 +237,9 @@ package struct StoreTransaction: RowReader, ~Copyable {
     }
 
     /// Notes that a queue has changed: its row is written once, when the transaction ends.
-    package mutating func change(_ queue: QueueState) {
-        core.changes += 1
-        queue.isChanged = true
+    package mutating func markDirty(_ queue: QueueState) {
+        core.changeCount += 1
+        queue.isDirty = true
         touch(queue)
     }
 
@@ -257,7 +259,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
 
     /// Returns each queue's size, age and flags at `now`, as input for the failover state machine.
     package mutating func summaries(now: Timestamp) throws(HoldfastError) -> [RegionID: QueueSummary] {
-        try storeAllSingles()
+        try flushAllSingleWrites()
         let hasWAL = core.superblock.hasWAL
         let outvoted = hasWAL ? try comparisonReport().outvoted : []
         return core.queues.mapValues { queue in
@@ -291,16 +293,16 @@ package struct StoreTransaction: RowReader, ~Copyable {
         core.superblockChanged = true
         let queue = QueueState(region, row)
         core.queues[region] = queue
-        change(queue)
-        make(.queue(number))
-        make(.seen(number))
+        markDirty(queue)
+        createTable(.queue(number))
+        createTable(.seen(number))
         FaultPoint.reach(.regionAdd)
     }
 
     /// Removes a region's queue; the positions of its entries and dead letters go to the table `lost`.
     package mutating func removeRegion(_ region: RegionID, now: Timestamp) throws(HoldfastError) {
         let queue = try queue(region)
-        try storeSingles(queue)
+        try flushSingleWrites(of: queue)
         let row = queue.row
         if row.entries > 0 {
             let lost = LostRow(
@@ -324,15 +326,15 @@ package struct StoreTransaction: RowReader, ~Copyable {
         }
         try put(dead, reason: .removed, of: queue, now: now)
         for table in [Table.queue(row.number), .seen(row.number), .dead(row.number)] {
-            try empty(table)
+            try clearTable(table)
         }
         try delete(Key.region(region), in: .regions)
         try delete(Key.replaySettings(region), in: .controller)
         try delete(DepartureLog.key(queue: row.number), in: .superblock)
-        core.changesKept.departures[row.number] = nil
+        core.retainedChanges.departures[row.number] = nil
         try removeRequeues(of: row.number)
-        try forgetMarkByMove(of: queue)
-        change(queue)
+        try clearMoveAsResyncCause(of: queue)
+        markDirty(queue)
         core.queues[region] = nil
         queue.isRemoved = true
         FaultPoint.reach(.regionRemove)
@@ -345,13 +347,13 @@ package struct StoreTransaction: RowReader, ~Copyable {
     /// Changes of the acting primary, of states and of the configuration are also kept in the superblock, for longer.
     package mutating func record(_ events: [FailoverEvent]) throws(HoldfastError) {
         guard !events.isEmpty else { return }
-        core.changes += 1
+        core.changeCount += 1
         core.eventsChanged = true
         for event in events {
             let number = core.nextEvent
             core.nextEvent &+= 1
             guard core.historyCapacity > 0 else { continue }
-            if core.changesKept.add(event, number: number) { core.keptChanged = true }
+            if core.retainedChanges.add(event, number: number) { core.retainedChangesAreDirty = true }
             let key = Key.number(number)
             try put(EventRow.encoded(event), key: key, in: .history)
             FaultPoint.reach(.event)
@@ -369,7 +371,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
     }
 
     /// How many changes the transaction holds.
-    package var changeCount: Int { core.changes }
+    package var changeCount: Int { core.changeCount }
 
     /// Whether the transaction will be aborted.
     package var hasFailed: Bool { core.failure != nil }
@@ -377,18 +379,18 @@ package struct StoreTransaction: RowReader, ~Copyable {
     /// Records who caused the last change of the primary among `events`, if there is one.
     package mutating func attribute(_ events: [FailoverEvent], to cause: LeadCause) {
         guard core.historyCapacity > 0, let epoch = events.lazy.compactMap(\.lead).last?.epoch else { return }
-        core.changesKept.causes.add(cause, epoch: epoch)
-        core.keptChanged = true
+        core.retainedChanges.causes.add(cause, epoch: epoch)
+        core.retainedChangesAreDirty = true
     }
 
     /// Forces a commit even without changes.
-    package mutating func touch() {
-        core.changes += 1
-        core.isTouched = true
+    package mutating func forceCommit() {
+        core.changeCount += 1
+        core.forcesCommit = true
     }
 
     /// Whether the transaction commits even without changes.
-    package var isTouched: Bool { core.isTouched }
+    package var forcesCommit: Bool { core.forcesCommit }
 
     /// Whether the previous process closed the store cleanly, as opposed to crashing.
     package var wasClosed: Bool { core.wasClosed }
@@ -396,15 +398,15 @@ package struct StoreTransaction: RowReader, ~Copyable {
     // MARK: End
 
     /// Writes the modified in-memory state, such as queue rows and the superblock, as the last step before the commit.
-    mutating func finish() throws(HoldfastError) {
+    mutating func prepareCommit() throws(HoldfastError) {
         if let failover = core.failover { try failover.store(&self) }
-        try storeAllSingles()
-        for queue in core.touchedQueues where queue.isChanged && !queue.isRemoved {
+        try flushAllSingleWrites()
+        for queue in core.touchedQueues where queue.isDirty && !queue.isRemoved {
             try put(queue.row.encoded(), key: queue.key, in: .regions)
             if queue.hasNewDepartures { try storeDepartures(of: queue) }
         }
         FaultPoint.reach(.regionRows)
-        try storeSeen()
+        try storeDeduplicationRows()
         FaultPoint.reach(.seenRows)
         if core.superblockChanged {
             for (name, fields) in core.superblock.encoded() {
@@ -412,8 +414,8 @@ package struct StoreTransaction: RowReader, ~Copyable {
             }
             FaultPoint.reach(.superblock)
         }
-        if core.keptChanged {
-            for (key, fields) in core.changesKept.historyRows { try put(fields, key: key, in: .superblock) }
+        if core.retainedChangesAreDirty {
+            for (key, fields) in core.retainedChanges.historyRows { try put(fields, key: key, in: .superblock) }
         }
         try finishRequeues()
         if core.eventsChanged {

@@ -17,8 +17,7 @@ private import RegionFailover
 /// The class is `@unchecked Sendable` because it runs on either the writer thread or a caller's thread, and the
 /// compiler cannot see that every use goes through the lock ``GroupCommit/transactor``.
 final class Transactor: @unchecked Sendable {
-    /// The results of a transaction.
-    private struct Ended {
+    private struct BatchResults {
         var refusals: [HoldfastError?] = []
         var outcomes: [GroupCommit.Outcome] = []
         /// How long the commit took; nil if nothing changed.
@@ -39,7 +38,7 @@ final class Transactor: @unchecked Sendable {
     /// How long the last commit took.
     private var commitNanoseconds: UInt64 = 0
     /// An estimate of the commit latency on an otherwise idle disk; nil before the first commit.
-    private var usualNanoseconds: UInt64?
+    private var baselineCommitNanoseconds: UInt64?
 
     init(_ groupCommit: GroupCommit, _ core: StoreCore) {
         self.groupCommit = groupCommit
@@ -50,98 +49,102 @@ final class Transactor: @unchecked Sendable {
     static func run(_ groupCommit: GroupCommit, _ core: StoreCore) {
         let transactor = Transactor(groupCommit, core)
         groupCommit.transactor.withLock { $0 = transactor }
-        while let work = groupCommit.take() { groupCommit.perform(work, isOnCallersThread: false) }
+        while let work = groupCommit.waitForBatch() { groupCommit.perform(work, isOnCallersThread: false) }
         groupCommit.transactor.withLock { $0 = nil }
     }
 
     /// The commit latency up to which a caller may run the transaction itself and block a cooperative pool thread.
-    private static let ledNanosecondsMax: UInt64 = 500_000
+    private static let inlineNanosecondsMax: UInt64 = 500_000
 
     /// The batching parameters for the next transaction.
-    struct Next {
+    struct BatchingHints {
         /// Whether a caller may run the next transaction on its own thread.
-        var canBeLed = false
+        var canRunInline = false
         /// The number of callers that were just resumed and may submit again at once.
-        var callers = 0
+        var expectedCallers = 0
         /// The monotonic deadline, in nanoseconds, at which the next transaction stops waiting for the resumed callers.
-        var waitsUntil: UInt64 = 0
+        var lingerDeadline: UInt64 = 0
     }
 
-    private var canBeLed: Bool {
-        guard usualNanoseconds ?? 0 < Self.ledNanosecondsMax else { return false }
-        return core.isReplicated ? core.memtable.size < StoreCore.replicaBytesMax / 2 : core.journal.hasRoom
+    private var canRunInline: Bool {
+        guard baselineCommitNanoseconds ?? 0 < Self.inlineNanosecondsMax else { return false }
+        return core.isReplicated ? core.memtable.size < StoreCore.replicaMemtableBytesMax / 2 : core.journal.hasRoom
     }
 
     // MARK: Transactions
 
     /// Runs one batch, and then starts a background checkpoint if one is due.
-    func perform(_ work: GroupCommit.Work, isOnCallersThread: Bool) -> Next {
+    func perform(_ work: GroupCommit.Batch, isOnCallersThread: Bool) -> BatchingHints {
         groupCommit.disk.beginTransaction(isOnCallersThread: isOnCallersThread)
         resumedCallers = 0
-        runAll(work)
+        runBatch(work)
         for index in work.controls.indices { work.controls[index].afterBatch?(self) }
         // Small blocks are normally merged before a checkpoint. A batch that only removes data skips the merge, which
         // would temporarily need more space.
         if core.isCheckpointDue, !core.isMergeDue || work.onlyRemoves, groupCommit.staged.withLock({ $0.poison == nil })
         {
-            core.startCheckpoint(timedBy: groupCommit.disk)
+            core.startBackgroundCheckpoint(timedBy: groupCommit.disk)
         }
         let now = System.monotonicNanoseconds
         groupCommit.disk.endTransaction(at: now)
-        return Next(canBeLed: canBeLed, callers: resumedCallers, waitsUntil: now + 2 * commitNanoseconds)
+        return BatchingHints(
+            canRunInline: canRunInline,
+            expectedCallers: resumedCallers,
+            lingerDeadline: now + 2 * commitNanoseconds
+        )
     }
 
     /// Runs the batch as one transaction, or call by call if the disk is nearly full.
-    private func runAll(_ work: GroupCommit.Work) {
-        if let poison = groupCommit.staged.withLock({ $0.poison }) { return refuse(work, poison) }
-        guard core.space.watch.isUnchanged() || findFiles(for: work) else { return }
-        guard finishCheckpoint(waits: false, work) else { return }
-        let adding = work.controls.filter { !$0.puts.isEmpty }
-        guard !work.appends.isEmpty || !adding.isEmpty else { return run(work) }
-        if makeRoom(for: work, adding) { return run(work) }
-        if core.running != nil {
+    private func runBatch(_ work: GroupCommit.Batch) {
+        if let poison = groupCommit.staged.withLock({ $0.poison }) { return reject(work, with: poison) }
+        guard core.space.watch.isUnchanged() || verifyFilesInPlace(orReject: work) else { return }
+        guard finishCheckpoint(waits: false, orReject: work) else { return }
+        let adding = work.controls.filter { !$0.valueSizes.isEmpty }
+        guard !work.appends.isEmpty || !adding.isEmpty else { return runTransaction(work) }
+        if reserveSpace(for: work, adding: adding) { return runTransaction(work) }
+        if core.backgroundCheckpoint != nil {
             // Once the background checkpoint has finished, its changes no longer need reserved space.
-            guard finishCheckpoint(waits: true, work) else { return }
-            if makeRoom(for: work, adding) { return run(work) }
+            guard finishCheckpoint(waits: true, orReject: work) else { return }
+            if reserveSpace(for: work, adding: adding) { return runTransaction(work) }
         }
         // The disk is full. Run the work that frees space first, and then each remaining call in its own transaction.
         groupCommit.hasRunOutOfSpace.withLock { $0 = true }
-        core.journal.makeWay()
-        _ = core.copies.giveWay()
-        let removing = work.controls.filter(\.puts.isEmpty)
-        if !removing.isEmpty { run(GroupCommit.Work(controls: removing + [Self.checkpoint])) }
-        if core.space.mayHaveFreed || !core.memtable.isEmpty || core.journal.isInTheWay {
+        core.journal.scheduleRemoval()
+        _ = core.copyWatch.releasePinnedPages()
+        let removing = work.controls.filter(\.valueSizes.isEmpty)
+        if !removing.isEmpty { runTransaction(GroupCommit.Batch(controls: removing + [Self.checkpointControl])) }
+        if core.space.mayHaveFreedPages || !core.memtable.isEmpty || core.journal.isRemovalScheduled {
             // Run another checkpoint. LMDB can reuse a removed page only one transaction later, and pending changes
             // need less space than was reserved for them.
-            run(GroupCommit.Work(controls: [Self.checkpoint]))
-            core.space.mayHaveFreed = false
+            runTransaction(GroupCommit.Batch(controls: [Self.checkpointControl]))
+            core.space.mayHaveFreedPages = false
         }
         for control in adding {
-            switch core.space.makeRoom(for: [], [control], pending: core.memtable.size) {
+            switch core.space.reserveSpace(for: [], controls: [control], pending: core.memtable.size) {
             case .none(let error):
                 groupCommit.spaceRefusal.withLock { $0 = error }
-                control.end(error)
-            case .reserved, .tight: run(GroupCommit.Work(controls: [control]))
+                control.complete(error)
+            case .reserved, .tight: runTransaction(GroupCommit.Batch(controls: [control]))
             }
         }
         for (call, waiting) in zip(work.appends.calls, work.appends.waiting) {
             var append = GroupCommit.Appends()
             append.add(call, waiting)
             // Run the call even without disk space, because it may need none, for example if it has only duplicates.
-            if case .none(let error) = core.space.makeRoom(for: [call], [], pending: core.memtable.size) {
+            if case .none(let error) = core.space.reserveSpace(for: [call], controls: [], pending: core.memtable.size) {
                 core.spaceRefusal = error
             }
             groupCommit.spaceRefusal.withLock { $0 = core.spaceRefusal }
-            run(GroupCommit.Work(appends: append))
+            runTransaction(GroupCommit.Batch(appends: append))
             core.spaceRefusal = nil
         }
     }
 
     /// Reserves disk space for all of the work; false if there is not enough.
-    private func makeRoom(for work: GroupCommit.Work, _ adding: [GroupCommit.Control]) -> Bool {
-        guard case .reserved = core.space.makeRoom(for: work.appends.calls, adding, pending: core.memtable.size) else {
-            return false
-        }
+    private func reserveSpace(for work: GroupCommit.Batch, adding: [GroupCommit.Control]) -> Bool {
+        let appends = work.appends.calls
+        let reservation = core.space.reserveSpace(for: appends, controls: adding, pending: core.memtable.size)
+        guard case .reserved = reservation else { return false }
         groupCommit.spaceRefusal.withLock { $0 = nil }
         return true
     }
@@ -150,12 +153,12 @@ final class Transactor: @unchecked Sendable {
     ///
     /// Returns false if the checkpoint's outcome is unknown, in which case the store is poisoned and `work` is
     /// rejected.
-    private func finishCheckpoint(waits: Bool, _ work: GroupCommit.Work) -> Bool {
+    private func finishCheckpoint(waits: Bool, orReject work: GroupCommit.Batch) -> Bool {
         do throws(StoreCore.PersistFailure) {
             try core.finishCheckpoint(waits: waits)
             return true
         } catch {
-            refuse(work, groupCommit.poison(error.error, core.options.logger))
+            reject(work, with: groupCommit.poison(error.error, core.options.logger))
             return false
         }
     }
@@ -163,17 +166,20 @@ final class Transactor: @unchecked Sendable {
     /// Checks that the store's files are still at their paths; rejects `work` and returns false if they are not.
     ///
     /// A missing journal file is harmless, because the memtable is then checkpointed to the data file.
-    private func findFiles(for work: GroupCommit.Work) -> Bool {
-        if let gone = core.space.place.gone {
-            refuse(work, gone)
+    private func verifyFilesInPlace(orReject work: GroupCommit.Batch) -> Bool {
+        if let gone = core.space.files.missingFileError {
+            reject(work, with: gone)
             return false
         }
         do throws(StoreCore.PersistFailure) {
-            if core.journal.hasLostFile { try core.replaceJournal() }
-            core.space.watch.noteFound()
+            if core.journal.hasLostFile { try core.retireLostJournal() }
+            core.space.watch.markVerified()
             return true
         } catch {
-            refuse(work, error.isOutcomeUnknown ? groupCommit.poison(error.error, core.options.logger) : error.error)
+            reject(
+                work,
+                with: error.isOutcomeUnknown ? groupCommit.poison(error.error, core.options.logger) : error.error
+            )
             return false
         }
     }
@@ -181,125 +187,125 @@ final class Transactor: @unchecked Sendable {
     /// Writes all changes so far to the data file.
     func forceCheckpoint() throws(HoldfastError) {
         let failure = Lock<HoldfastError?>(nil)
-        var control = Self.checkpoint
-        control.end = { error in failure.withLock { $0 = error } }
-        runAll(GroupCommit.Work(controls: [control]))
+        var control = Self.checkpointControl
+        control.complete = { error in failure.withLock { $0 = error } }
+        runBatch(GroupCommit.Batch(controls: [control]))
         if let error = failure.withLock({ $0 }) { throw error }
     }
 
     /// An operation that only rewrites the superblock, in order to force a checkpoint.
-    private static let checkpoint = GroupCommit.Control(
-        isCheckpoint: true,
+    private static let checkpointControl = GroupCommit.Control(
+        forcesCheckpoint: true,
         run: { transaction in
             transaction.core.superblockChanged = true
-            transaction.core.changes += 1
+            transaction.core.changeCount += 1
             return nil
         },
-        end: { _ in }
+        complete: { _ in }
     )
 
     /// Runs one transaction and delivers its results.
     ///
     /// `isRepeated` is true for the single retry of a transaction that needed a checkpoint first.
-    private func run(_ work: GroupCommit.Work, isRepeated: Bool = false) {
-        if let poison = groupCommit.staged.withLock({ $0.poison }) { return refuse(work, poison) }
-        if work.onlyRemoves, !core.space.makeRoomToRemove(pending: core.memtable.size) {
-            guard finishCheckpoint(waits: true, work) else { return }
-            core.space.makeRoomToRemove(pending: core.memtable.size)
+    private func runTransaction(_ work: GroupCommit.Batch, isRepeated: Bool = false) {
+        if let poison = groupCommit.staged.withLock({ $0.poison }) { return reject(work, with: poison) }
+        if work.onlyRemoves, !core.space.reserveSpaceForRemoval(pending: core.memtable.size) {
+            guard finishCheckpoint(waits: true, orReject: work) else { return }
+            core.space.reserveSpaceForRemoval(pending: core.memtable.size)
         }
         let started = System.monotonicNanoseconds
-        var ended = Ended()
-        if let failure = attempt(work, &ended) {
+        var results = BatchResults()
+        if let failure = applyAndCommit(work, results: &results) {
             if core.needsCheckpoint, !failure.isOutcomeUnknown, !isRepeated {
-                reload()
-                run(GroupCommit.Work(controls: [Self.checkpoint]))
-                return run(work, isRepeated: true)
+                rollBack()
+                runTransaction(GroupCommit.Batch(controls: [Self.checkpointControl]))
+                return runTransaction(work, isRepeated: true)
             }
             // The transaction failed, or its outcome is unknown: every caller in it gets the error.
-            if failure.isOutcomeUnknown { groupCommit.poison(failure.error, core.options.logger) } else { reload() }
-            return refuse(work, failure.error)
+            if failure.isOutcomeUnknown { groupCommit.poison(failure.error, core.options.logger) } else { rollBack() }
+            return reject(work, with: failure.error)
         }
-        if let nanoseconds = ended.commitNanoseconds {
+        if let nanoseconds = results.commitNanoseconds {
             commitNanoseconds = nanoseconds
             // Track the minimum: one fast commit lowers the estimate at once, but a slow one raises it by at most an
             // eighth. Only a commit that is far too slow for a caller's thread moves the next one off it at once.
-            let usual = usualNanoseconds ?? nanoseconds
-            usualNanoseconds = min(nanoseconds, max(usual + usual / 8, nanoseconds / 256))
+            let usual = baselineCommitNanoseconds ?? nanoseconds
+            baselineCommitNanoseconds = min(nanoseconds, max(usual + usual / 8, nanoseconds / 256))
             metrics.committed(
                 calls: work.controls.count + work.appends.count,
                 nanoseconds: System.monotonicNanoseconds - started,
                 syncNanoseconds: nanoseconds
             )
         }
-        resumeCallers(work, ended)
+        resumeCallers(work, results)
     }
 
     /// Applies the work in one transaction, and commits it.
     ///
     /// If this returns nil, the changes are durable. A replica may hold them only in memory, because its log has them.
-    private func attempt(_ work: GroupCommit.Work, _ ended: inout Ended) -> Failure? {
+    private func applyAndCommit(_ work: GroupCommit.Batch, results: inout BatchResults) -> Failure? {
         do throws(HoldfastError) {
             var transaction = StoreTransaction(core)
             for control in work.controls {
-                ended.refusals.append(control.run(&transaction))
+                results.refusals.append(control.run(&transaction))
                 if let failure = core.failure { throw failure }
             }
-            transaction.findRoomForAll(work.appends.calls)
-            ended.outcomes.reserveCapacity(work.appends.count)
-            while ended.outcomes.count < work.appends.count {
-                let positions = transaction.appendSingles(work.appends.calls, from: ended.outcomes.count)
+            transaction.precheckCapacity(for: work.appends.calls)
+            results.outcomes.reserveCapacity(work.appends.count)
+            while results.outcomes.count < work.appends.count {
+                let positions = transaction.appendSingles(work.appends.calls, from: results.outcomes.count)
                 for position in positions {
-                    ended.outcomes.append(.single(position: position, transaction: transaction.number))
+                    results.outcomes.append(.single(position: position, transaction: transaction.number))
                 }
-                guard ended.outcomes.count < work.appends.count else { break }
-                let next = work.appends.calls[ended.outcomes.count]
-                ended.outcomes.append(try Self.outcome(of: next, &transaction))
+                guard results.outcomes.count < work.appends.count else { break }
+                let next = work.appends.calls[results.outcomes.count]
+                results.outcomes.append(try Self.applyAppend(next, in: &transaction))
             }
-            let inDataFile = work.controls.contains(where: \.isCheckpoint)
-            guard core.changes > 0 || inDataFile else {
-                core.ended(committed: true)
+            let inDataFile = work.controls.contains(where: \.forcesCheckpoint)
+            guard core.changeCount > 0 || inDataFile else {
+                core.endTransaction(committed: true)
                 return nil
             }
-            if core.changes > 0 {
-                if core.isMergeDue, !work.onlyRemoves { core.hasMerged = !transaction.mergeBlocks() }
-                try transaction.finish()
+            if core.changeCount > 0 {
+                if core.isMergeDue, !work.onlyRemoves { core.hasMergedSmallBlocks = !transaction.mergeNextGroup() }
+                try transaction.prepareCommit()
             }
             let began = System.monotonicNanoseconds
             do throws(StoreCore.PersistFailure) {
                 try core.persist(onlyRemoves: work.onlyRemoves, inDataFile: inDataFile)
             } catch {
-                if !error.isOutcomeUnknown { core.ended(committed: false) }
+                if !error.isOutcomeUnknown { core.endTransaction(committed: false) }
                 return Failure(error: error.error, isOutcomeUnknown: error.isOutcomeUnknown)
             }
-            ended.commitNanoseconds = System.monotonicNanoseconds - began
-            core.ended(committed: true)
+            results.commitNanoseconds = System.monotonicNanoseconds - began
+            core.endTransaction(committed: true)
             return nil
         } catch {
-            core.ended(committed: false)
+            core.endTransaction(committed: false)
             return Failure(error: error)
         }
     }
 
     /// Runs one append; throws if the whole transaction must be dropped.
-    private static func outcome(
-        of call: AppendCall,
-        _ transaction: inout StoreTransaction
+    private static func applyAppend(
+        _ call: AppendCall,
+        in transaction: inout StoreTransaction
     ) throws(HoldfastError) -> GroupCommit.Outcome {
-        let before = transaction.core.changes
+        let before = transaction.core.changeCount
         do throws(HoldfastError) {
             guard let requeue = call.requeue else { return .queued(try transaction.append(call)) }
             return .queued(try transaction.append(call, as: requeue))
         } catch {
             // A rejection affects only its caller, but an error after a change would leave a partial update, so it
             // aborts the whole transaction.
-            if transaction.core.failure != nil || transaction.core.changes != before { throw error }
+            if transaction.core.failure != nil || transaction.core.changeCount != before { throw error }
             return .refused(error)
         }
     }
 
     // MARK: Results
 
-    private func resumeCallers(_ work: GroupCommit.Work, _ ended: Ended) {
+    private func resumeCallers(_ work: GroupCommit.Batch, _ results: BatchResults) {
         let queues = core.touchedQueues
         for queue in queues {
             let tally = queue.tally
@@ -307,30 +313,30 @@ final class Transactor: @unchecked Sendable {
             if !tally.lost.isEmpty { core.options.logger.lost(tally.lost, of: queue.region) }
             if !tally.departed.isEmpty { core.options.logger.departed(tally.departed, of: queue.region) }
         }
-        groupCommit.signal.changed(queues)
-        for (control, refusal) in zip(work.controls, ended.refusals) { control.end(refusal) }
+        groupCommit.signal.notifyChanged(queues)
+        for (control, refusal) in zip(work.controls, results.refusals) { control.complete(refusal) }
         // Loop by index, since an iterator would copy each outcome.
-        for index in ended.outcomes.indices {
-            guard case .refused(let error) = ended.outcomes[index] else { continue }
-            if !work.appends.calls[index].waits || !error.isWantOfRoom { metrics.refusedCall() }
+        for index in results.outcomes.indices {
+            guard case .refused(let error) = results.outcomes[index] else { continue }
+            if !work.appends.calls[index].waitsForCapacity || !error.isTemporarilyFull { metrics.refusedCall() }
         }
         if work.appends.count == 1 {
-            work.appends.waiting[0].wake(with: GroupCommit.Completion(outcome: ended.outcomes[0]))
+            work.appends.waiting[0].wake(with: GroupCommit.Completion(outcome: results.outcomes[0]))
         } else {
-            Completions(work.appends.waiting, ended.outcomes).resumeCallers()
+            Completions(work.appends.waiting, results.outcomes).resumeCallers()
         }
         resumedCallers += work.controls.count + work.appends.count
     }
 
-    private func refuse(_ work: GroupCommit.Work, _ error: HoldfastError) {
-        for control in work.controls { control.end(error) }
+    private func reject(_ work: GroupCommit.Batch, with error: HoldfastError) {
+        for control in work.controls { control.complete(error) }
         Completions(work.appends.waiting, work.appends.waiting.map { _ in .refused(error) }).resumeCallers()
     }
 
     /// Restores the state in memory after an aborted transaction.
-    private func reload() {
+    private func rollBack() {
         do throws(HoldfastError) {
-            try core.reload()
+            try core.rollBack()
         } catch {
             groupCommit.poison(error, core.options.logger)
         }

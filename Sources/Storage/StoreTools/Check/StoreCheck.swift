@@ -100,9 +100,9 @@ package enum StoreCheck {
     private static func addRefusals(_ path: String, to report: inout Report) throws(HoldfastError) {
         var refusals: [HoldfastError] = []
         let data = path + "/" + DataFile.name
-        if FileSystem.isLink(data) { refusals.append(.isLink(data)) }
+        if FileSystem.isLink(data) { refusals.append(.symbolicLink(data)) }
         for name in ["lock.mdb", "LOCK", DataFile.reserveName] where FileSystem.isLink(path + "/" + name) {
-            refusals.append(.isLink(beside: path + "/" + name))
+            refusals.append(.symbolicLink(beside: path + "/" + name))
         }
         if report.isClean {
             do throws(HoldfastError) {

@@ -64,7 +64,9 @@ final class QueueOutline {
             }
         }
         for number in hint...(hint + 1) { try search(number) }
-        for place in open.isEmpty ? [] : index.places(of: Array(open)) { try search(number(at: place.lowerBound)) }
+        for place in open.isEmpty ? [] : index.candidatePositions(of: Array(open)) {
+            try search(number(at: place.lowerBound))
+        }
         return hashes
     }
 

@@ -145,8 +145,8 @@ package final class StoreBuilder {
     }
 
     private static func explained(_ error: HoldfastError, _ path: String) -> HoldfastError {
-        error.at(path).whereFull(
-            path,
+        error.at(path).rewordingDiskFull(
+            in: path,
             "The new store does not fit. The incomplete store has been removed. Free space, or "
                 + "choose another disk."
         )

@@ -37,7 +37,8 @@ package enum StoreCompact {
     /// verified and on the disk. If this throws, nothing is left at `destination`. An incomplete copy that a killed
     /// process has left there is replaced.
     ///
-    /// A plain copy of a store that is in use becomes a backup, because it lacks the writes that the store accepts later.
+    /// A plain copy of a store that is in use becomes a backup, because it lacks the writes that the store accepts
+    /// later.
     package static func copy(
         from source: String,
         to destination: String,
@@ -68,8 +69,8 @@ package enum StoreCompact {
 
     /// Rewords a disk-full error to say what state the store and the copy are in.
     private static func explained(_ error: HoldfastError, _ path: String) -> HoldfastError {
-        error.whereFull(
-            path,
+        error.rewordingDiskFull(
+            in: path,
             "There is no space for the copy. The store was not changed, and the incomplete copy was "
                 + "removed. Free space, or copy to another disk with --to."
         )
@@ -91,11 +92,11 @@ package enum StoreCompact {
         } catch {
             throw error.at(path)
         }
-        let held = try StoreDirectory.hold(path) { _ in }
+        let held = try StoreDirectory.lock(path) { _ in }
         do throws(HoldfastError) {
             // Refuse a file with hard links: a process that opened it through another directory would continue to use
             // the old file.
-            try held.take(path + "/" + DataFile.name)
+            try held.lockDataFile(path + "/" + DataFile.name)
             // Refuse a damaged meta page, because replacing the file would hide the damage.
             try held.verify(path + "/" + DataFile.name)
         } catch {
@@ -111,7 +112,7 @@ package enum StoreCompact {
         } catch {
             let failure = explained(error, path)
             try? held.removeLeftovers()
-            if failure.code != .damaged { held.noteUnchanged() }
+            if failure.code != .damaged { held.restoreShutdownRecord() }
             throw failure
         }
         FaultPoint.reach(.compactCopy)
@@ -121,11 +122,11 @@ package enum StoreCompact {
         FaultPoint.reach(.compactRename)
         try system { () throws(SystemError) in try FileSystem.syncDirectory(path) }
         FaultPoint.reach(.compactSync)
-        held.alignReaders()
+        held.resetReaderTableTransaction()
         try held.removeLeftovers()
         try held.removeJournal()
         FaultPoint.reach(.compactRemove)
-        held.noteClosed()
+        held.recordCleanShutdown()
         return report
     }
 

@@ -31,7 +31,7 @@ final class StoreDestination {
             throw error.at(path)
         }
         do throws(HoldfastError) {
-            let held = try StoreDirectory.hold(path, allowsNetwork: true) { _ in }
+            let held = try StoreDirectory.lock(path, allowsNetwork: true) { _ in }
             // Check again under the lock, because another process may have created files since the first check.
             try Self.checkVacant(path)
             guard !held.hadStore else {
@@ -83,8 +83,8 @@ final class StoreDestination {
     /// Releases the directory, after which any process can open the store.
     func done() throws(HoldfastError) {
         guard let held else { return }
-        try held.noteStore()
-        held.noteClosed()
+        try held.recordStoreExists()
+        held.recordCleanShutdown()
         self.held = nil
     }
 

@@ -51,7 +51,7 @@ struct WaitOption: ParsableArguments {
         var patience = patience(with: store)
         patience.isOver = isOver
         func wait() -> Result<Void, HoldfastError> {
-            Result { () throws(HoldfastError) in try StoreReservation.make(store, patience) }
+            Result { () throws(HoldfastError) in try StoreReservation.acquire(store, patience) }
         }
         try (endsBySignals ? System.endingBySignals(wait) : wait()).get()
     }

@@ -12,7 +12,7 @@ package enum DuplicateRule: Sendable {
 }
 
 /// The suspected duplicates in one call, each matched with the undelivered write that has the same identity.
-struct RepeatedWrites {
+struct SuspectedDuplicates {
     /// The original of a suspected duplicate: the queued entry or dead letter that has the same identity.
     struct Match {
         var position: UInt64
@@ -36,7 +36,7 @@ struct RepeatedWrites {
     private let frameStarts: [Int]
     /// The suspected duplicates, in the order in which they appear in the append.
     private(set) var writes: [Write] = []
-    private var openCount = 0
+    private var unmatchedCount = 0
     /// The index of each identity in `writes`, which is built only when a lookup misses the write at `next`.
     private var places: [WriteIdentity: Int] = [:]
     /// The index in `writes` that is expected to match next, since a retry usually keeps the original order.
@@ -53,36 +53,36 @@ struct RepeatedWrites {
 
     mutating func add(_ identity: WriteIdentity, at index: Int, isForgotten: Bool) {
         writes.append(Write(index: index, identity: identity, isForgotten: isForgotten))
-        openCount += 1
+        unmatchedCount += 1
     }
 
     /// Whether the original of every suspected duplicate has been found.
-    var isDone: Bool { openCount == 0 }
+    var isDone: Bool { unmatchedCount == 0 }
 
     /// The identity of the first suspected duplicate if all their originals have left the queue; otherwise nil.
-    var departed: WriteIdentity? { openCount == writes.count ? writes.first?.identity : nil }
+    var departed: WriteIdentity? { unmatchedCount == writes.count ? writes.first?.identity : nil }
 
     /// The identities of the suspected duplicates whose originals have not been found yet.
-    var open: [WriteIdentity] { writes.filter { $0.match == nil }.map(\.identity) }
+    var unmatchedIdentities: [WriteIdentity] { writes.filter { $0.match == nil }.map(\.identity) }
 
     /// The identity of the first suspected duplicate whose original has not been found yet.
-    var firstOpen: WriteIdentity? { writes.first { $0.match == nil }?.identity }
+    var firstUnmatched: WriteIdentity? { writes.first { $0.match == nil }?.identity }
 
     // MARK: Comparing
 
     /// Matches the suspected duplicates with the block's entries at or after the position `head`.
     ///
     /// Returns the position of the last entry that matched, or nil if none did.
-    mutating func compare(with block: WaitingWrites.Block, from head: UInt64) -> UInt64? {
+    mutating func compare(with block: UndeliveredWrites.Block, from head: UInt64) -> UInt64? {
         var last: UInt64?
         let first = block.positions.lowerBound
         let start = head > first ? Int(min(head - first, UInt64(block.entries.count))) : 0
         for slot in start..<block.entries.count {
             if isDone { break }
-            guard let place = place(of: block.entries.identity(slot)) else { continue }
+            guard let place = unmatchedIndex(of: block.entries.identity(slot)) else { continue }
             let position = first + UInt64(slot)
             let differences = block.entries.differences(slot, from: write(at: writes[place].index))
-            close(place, Match(position: position, isDeadLetter: false, differences: differences))
+            recordMatch(at: place, Match(position: position, isDeadLetter: false, differences: differences))
             last = position
         }
         return last
@@ -90,21 +90,21 @@ struct RepeatedWrites {
 
     /// Records `waiting`, a queued entry or dead letter, as the original of the suspected duplicate with its identity.
     mutating func compare(with waiting: OutstandingWrite, at position: UInt64, isDeadLetter: Bool) {
-        guard let place = place(of: waiting.identity) else { return }
+        guard let place = unmatchedIndex(of: waiting.identity) else { return }
         let differences = waiting.differences(from: write(at: writes[place].index))
-        close(place, Match(position: position, isDeadLetter: isDeadLetter, differences: differences))
+        recordMatch(at: place, Match(position: position, isDeadLetter: isDeadLetter, differences: differences))
     }
 
-    private mutating func place(of identity: WriteIdentity) -> Int? {
+    private mutating func unmatchedIndex(of identity: WriteIdentity) -> Int? {
         if next < writes.count, writes[next].match == nil, writes[next].identity == identity { return next }
         if places.isEmpty { for (place, write) in writes.enumerated() { places[write.identity] = place } }
         guard let place = places[identity], writes[place].match == nil else { return nil }
         return place
     }
 
-    private mutating func close(_ place: Int, _ match: Match) {
+    private mutating func recordMatch(at place: Int, _ match: Match) {
         writes[place].match = match
-        openCount -= 1
+        unmatchedCount -= 1
         next = place + 1
     }
 
@@ -116,7 +116,7 @@ struct RepeatedWrites {
     }
 }
 
-extension RepeatedWrites {
+extension SuspectedDuplicates {
     /// Returns the error for the first write that cannot be accepted as a duplicate; nil if there is none.
     ///
     /// A write is a conflict if it differs from the undelivered write with its identity. It is undecidable, and also
@@ -175,8 +175,8 @@ extension HoldfastError {
     /// The error for a write that differs from the queued entry or dead letter with the same identity.
     fileprivate static func conflict(
         _ region: RegionID,
-        _ write: RepeatedWrites.Write,
-        _ match: RepeatedWrites.Match
+        _ write: SuspectedDuplicates.Write,
+        _ match: SuspectedDuplicates.Match
     ) -> Self {
         let identity = write.identity
         let parts = match.differences.map(\.rawValue)

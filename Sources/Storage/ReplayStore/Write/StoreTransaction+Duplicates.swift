@@ -11,21 +11,22 @@ extension StoreTransaction {
     ///
     /// If the original is damaged, it is not found, and the write counts as a duplicate on the basis of its identity
     /// alone.
-    func find(_ writes: inout RepeatedWrites, in queue: QueueState) throws(HoldfastError) {
+    func findOriginals(of writes: inout SuspectedDuplicates, in queue: QueueState) throws(HoldfastError) {
         for (offset, write) in queue.singles.writes.enumerated() where !writes.isDone {
             writes.compare(with: write, at: queue.row.nextPosition + UInt64(offset), isDeadLetter: false)
         }
-        try follow(&writes, in: queue)
-        if !writes.isDone, isLong(queue) { try searchByHalves(&writes, in: queue) }
+        try searchFromLastMatch(for: &writes, in: queue)
+        if !writes.isDone, prefersBinarySearch(in: queue) { try binarySearch(for: &writes, in: queue) }
         if !writes.isDone {
-            try learnBlocks(of: queue)
-            for positions in queue.waiting.blocks.places(of: writes.open) where !writes.isDone {
+            try indexNewBlocks(of: queue)
+            for positions in queue.undelivered.blocks.candidatePositions(of: writes.unmatchedIdentities)
+            where !writes.isDone {
                 guard positions.upperBound >= queue.row.headPosition else { continue }
                 if let block = try block(at: positions.lowerBound, of: queue) { search(at: block, for: &writes, queue) }
             }
         }
         guard queue.row.counters.dead > 0 else {
-            queue.waiting.letters = IdentityIndex()
+            queue.undelivered.letters = IdentityIndex()
             return
         }
         if !writes.isDone { try findDeadLetters(&writes, of: queue) }
@@ -36,8 +37,9 @@ extension StoreTransaction {
     /// Searches forwards from the position of the last original that was found, until a block contains no original.
     ///
     /// If a caller retries its writes in their original order, each block is read only once.
-    private func follow(_ writes: inout RepeatedWrites, in queue: QueueState) throws(HoldfastError) {
-        var position = max(queue.waiting.expected, queue.row.headPosition)
+    private func searchFromLastMatch(for writes: inout SuspectedDuplicates, in queue: QueueState) throws(HoldfastError)
+    {
+        var position = max(queue.undelivered.expected, queue.row.headPosition)
         while !writes.isDone, position < queue.row.nextPosition, let block = try block(at: position, of: queue),
             search(at: block, for: &writes, queue)
         {
@@ -47,28 +49,30 @@ extension StoreTransaction {
 
     /// Compares the suspected duplicates with a block's entries, and returns whether the block had any original.
     @discardableResult
-    private func search(at block: WaitingWrites.Block, for writes: inout RepeatedWrites, _ queue: QueueState) -> Bool {
+    private func search(at block: UndeliveredWrites.Block, for writes: inout SuspectedDuplicates, _ queue: QueueState)
+        -> Bool
+    {
         guard let last = writes.compare(with: block, from: queue.row.headPosition) else { return false }
-        queue.waiting.expected = last + 1
+        queue.undelivered.expected = last + 1
         return true
     }
 
     /// Whether so many queued entries are unindexed that a binary search should be tried before indexing them.
-    private func isLong(_ queue: QueueState) -> Bool {
-        let known = max(queue.row.headPosition, min(queue.waiting.blocks.next, queue.row.nextPosition))
-        return queue.row.nextPosition - known > queue.waiting.readEntriesMax
+    private func prefersBinarySearch(in queue: QueueState) -> Bool {
+        let known = max(queue.row.headPosition, min(queue.undelivered.blocks.next, queue.row.nextPosition))
+        return queue.row.nextPosition - known > queue.undelivered.readEntriesMax
     }
 
     /// Finds the originals of suspected duplicates by binary search, which works if sequences rise with the positions.
     ///
     /// It gives up at the first miss, or after 16 searches. An original may still be queued out of order, so the caller
     /// then looks up the remaining writes in the index of the whole queue.
-    private func searchByHalves(_ writes: inout RepeatedWrites, in queue: QueueState) throws(HoldfastError) {
+    private func binarySearch(for writes: inout SuspectedDuplicates, in queue: QueueState) throws(HoldfastError) {
         for _ in 0..<Self.searchesMax {
-            guard let identity = writes.firstOpen else { return }
+            guard let identity = writes.firstUnmatched else { return }
             try search(for: identity, &writes, in: queue)
-            guard writes.firstOpen != identity else { return }
-            try follow(&writes, in: queue)
+            guard writes.firstUnmatched != identity else { return }
+            try searchFromLastMatch(for: &writes, in: queue)
         }
     }
 
@@ -76,7 +80,7 @@ extension StoreTransaction {
 
     private func search(
         for identity: WriteIdentity,
-        _ writes: inout RepeatedWrites,
+        _ writes: inout SuspectedDuplicates,
         in queue: QueueState
     ) throws(HoldfastError) {
         let number = SeenRanges.Number(incarnation: identity.incarnation, sequence: identity.sequence)
@@ -101,7 +105,7 @@ extension StoreTransaction {
     /// Searches a few blocks before and after a position, since concurrent calls can be queued out of order.
     private func search(
         around position: UInt64,
-        for writes: inout RepeatedWrites,
+        for writes: inout SuspectedDuplicates,
         _ queue: QueueState
     ) throws(HoldfastError) {
         var (first, next) = (position, position)
@@ -120,15 +124,16 @@ extension StoreTransaction {
     private static var neighboursMax: Int { 4 }
 
     /// Extends the queue's identity index to cover the blocks that were appended since it was last updated.
-    private func learnBlocks(of queue: QueueState) throws(HoldfastError) {
-        let (row, waiting) = (queue.row, queue.waiting)
+    private func indexNewBlocks(of queue: QueueState) throws(HoldfastError) {
+        let (row, waiting) = (queue.row, queue.undelivered)
         guard waiting.blocks.next < row.nextPosition else { return }
-        waiting.blocks.forget(before: row.headPosition)
+        waiting.blocks.trim(before: row.headPosition)
         var next = max(waiting.blocks.next, row.headPosition)
         // Small blocks may have been merged, so the block with the first unindexed entry can begin before `next`.
         let start = waiting.blocks.next == 0 ? 0 : try block(at: next, of: queue)?.positions.lowerBound ?? next
         try forEachBlock(of: row.number, from: start) { (stored) throws(HoldfastError) in
-            guard let block = try read(stored.bytes, of: queue, at: next), block.positions.upperBound >= next else {
+            guard let block = try decodeBlock(stored.bytes, of: queue, at: next), block.positions.upperBound >= next
+            else {
                 return true
             }
             try checkRemoved(from: next, before: block.positions.lowerBound, in: queue)
@@ -148,33 +153,34 @@ extension StoreTransaction {
         var position = start
         while position < end {
             guard let removed = try nextRemoval(in: queue, from: position), removed.lowerBound == position else {
-                throw cannotRead(queue, at: position)
+                throw abortForUnreadableWrite(in: queue, at: position)
             }
             position = removed.upperBound + 1
         }
     }
 
     /// The last block that begins at or before a position; nil if there is none or it is damaged.
-    private func block(at position: UInt64, of queue: QueueState) throws(HoldfastError) -> WaitingWrites.Block? {
-        if let last = queue.waiting.last, last.positions.contains(position) { return last }
+    private func block(at position: UInt64, of queue: QueueState) throws(HoldfastError) -> UndeliveredWrites.Block? {
+        if let last = queue.undelivered.last, last.positions.contains(position) { return last }
         let pair: (key: [UInt8], value: [UInt8])?
         do throws(HoldfastError) {
             pair = try core.rows.pair(upTo: Key.number(position), in: .queue(queue.row.number))
         } catch {
-            throw failed(error)
+            throw abort(with: error)
         }
-        let block = try pair.flatMap { pair throws(HoldfastError) in try read(pair.value.span, of: queue, at: position)
+        let block = try pair.flatMap { pair throws(HoldfastError) in
+            try decodeBlock(pair.value.span, of: queue, at: position)
         }
-        if let block { queue.waiting.last = block }
+        if let block { queue.undelivered.last = block }
         return block
     }
 
     /// Verifies and decodes a block; if it is damaged, a standalone store returns nil and a replica throws.
-    private func read(
+    private func decodeBlock(
         _ bytes: Span<UInt8>,
         of queue: QueueState,
         at position: UInt64
-    ) throws(HoldfastError) -> WaitingWrites.Block? {
+    ) throws(HoldfastError) -> UndeliveredWrites.Block? {
         do throws(FormatError) {
             let header = try BlockHeader(
                 verifying: bytes,
@@ -183,17 +189,17 @@ extension StoreTransaction {
                 firstPosition: nil
             )
             let entries = try FrameEntries(reading: header.content(of: bytes, core.codec), of: header)
-            return WaitingWrites.Block(positions: header.firstPosition...header.lastPosition, entries: entries)
+            return UndeliveredWrites.Block(positions: header.firstPosition...header.lastPosition, entries: entries)
         } catch {
             guard core.isReplicated else { return nil }
-            throw cannotRead(queue, at: position)
+            throw abortForUnreadableWrite(in: queue, at: position)
         }
     }
 
     /// Fails the transaction with `needsSnapshot`, because this replica cannot read an undelivered write.
     ///
     /// The other replicas can compare a duplicate with that write, so continuing could make this one diverge.
-    private func cannotRead(_ queue: QueueState, at position: UInt64) -> HoldfastError {
+    private func abortForUnreadableWrite(in queue: QueueState, at position: UInt64) -> HoldfastError {
         let error = HoldfastError(
             code: .needsSnapshot,
             message:
@@ -201,14 +207,15 @@ extension StoreTransaction {
                 + "not be compared with it. This replica has stopped, and needs a snapshot from another member.",
             region: queue.region
         )
-        return failed(error)
+        return abort(with: error)
     }
 
     // MARK: Dead letters
 
-    private func findDeadLetters(_ writes: inout RepeatedWrites, of queue: QueueState) throws(HoldfastError) {
-        try learnDeadLetters(of: queue)
-        for positions in queue.waiting.letters.places(of: writes.open) where !writes.isDone {
+    private func findDeadLetters(_ writes: inout SuspectedDuplicates, of queue: QueueState) throws(HoldfastError) {
+        try indexNewDeadLetters(of: queue)
+        for positions in queue.undelivered.letters.candidatePositions(of: writes.unmatchedIdentities)
+        where !writes.isDone {
             try forEachDeadLetter(of: queue, from: positions.lowerBound) { position, write in
                 guard position <= positions.upperBound else { return false }
                 writes.compare(with: write, at: position, isDeadLetter: true)
@@ -218,8 +225,8 @@ extension StoreTransaction {
     }
 
     /// Extends the identity index of the dead letters to cover those after the last indexed position.
-    private func learnDeadLetters(of queue: QueueState) throws(HoldfastError) {
-        let waiting = queue.waiting
+    private func indexNewDeadLetters(of queue: QueueState) throws(HoldfastError) {
+        let waiting = queue.undelivered
         var first: UInt64 = 0
         var last: UInt64 = 0
         var identities: [WriteIdentity] = []
@@ -249,7 +256,7 @@ extension StoreTransaction {
                 return body(letter.position, letter.row.entry.write)
             } catch {
                 guard core.isReplicated else { return true }
-                throw cannotRead(queue, at: position)
+                throw abortForUnreadableWrite(in: queue, at: position)
             }
         }
     }
