@@ -258,7 +258,7 @@ public final class RegionFailoverController: Sendable {
     public func drain(_ region: RegionID, max: Int = .max) async throws(HoldfastError) -> DrainReceipt {
         let clock = clock
         // Claim the queue for this call, so that no batch contains entries that the call removes.
-        return try await store.holding(region) { (transaction) throws(HoldfastError) in
+        return try await store.transactWithClaim(on: region) { (transaction) throws(HoldfastError) in
             try transaction.drain(region, max: max, now: clock.now)
         }
     }

@@ -36,9 +36,9 @@ extension ControlTarget {
             return RemovalResult()
         }
         // A replica does not know what the other members have sent.
-        var sent = isReplica ? UInt64.max : await handedOut.through(of: intent.queue)
+        var sent = isReplica ? UInt64.max : await handedOut.highestSent(of: intent.queue)
         // Only the steps of a move have a target, and a move need not be warned of itself.
-        if intent.target.isEmpty { sent = max(sent, handedOut.moved(from: intent.queue)) }
+        if intent.target.isEmpty { sent = max(sent, handedOut.highestMoved(from: intent.queue)) }
         return RemovalResult(count: count, mayArriveThrough: sent < first.lowerBound ? 0 : min(sent, last.upperBound))
     }
 }

@@ -59,7 +59,7 @@ extension RegionReplay {
             log(.notice, "The region declined a batch; retrying it smaller, uncompressed or unpipelined", metadata)
         case .misdirected(let reason):
             status.withLock { $0.lastError = reason }
-            metrics.failed()
+            metrics.countFailure()
             log(.error, "The replay is paused: the region's address is wrong", position(batch.first, reason))
             try await queues.execute(.pause(region, reason: reason, until: nil))
         case .refused(let reason):
@@ -77,7 +77,7 @@ extension RegionReplay {
         progress.sentThrough = max(progress.sentThrough, batch.through)
         let now = elapsed
         progress.pace.sending(entries: count, bytes: batch.entries.rawBytes, at: now)
-        metrics.sending(count, repeated: repeated)
+        metrics.recordSend(count, repeated: repeated)
         status.withLock { $0.redeliveries += repeated }
         return now
     }
@@ -127,7 +127,7 @@ extension RegionReplay {
         isRetryWanted.store(false, ordering: .relaxed)
         clearStoreError()
         progress.pace.succeeded(entries: batch.entries.count, after: milliseconds, at: elapsed)
-        metrics.delivered(milliseconds: milliseconds)
+        metrics.recordDelivery(milliseconds: milliseconds)
         let now = queues.now
         status.withLock { ($0.lastDeliveredAt, $0.lastError) = (now, nil) }
     }
@@ -180,7 +180,7 @@ extension RegionReplay {
     ) {
         let now = elapsed
         progress.wait.begin(Int64.random(in: 0...most), for: unavailable, at: now)
-        metrics.failed()
+        metrics.countFailure()
         status.withLock { $0.lastError = reason }
         // A region can be down for hours, or fail every third request. So log only the 1st, 2nd, 4th, 8th and so on of
         // consecutive failures, and each of those at most once a minute.

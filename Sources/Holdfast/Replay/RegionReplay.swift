@@ -346,7 +346,11 @@ final class RegionReplay: Sendable {
             status.batchEntriesMax = Int(batch)
             status.failures = pace.failures
         }
-        metrics.pace(rate: pace.rateNow, batch: Int(batch), secondsToDrained: secondsToDrained(snapshot.row.entries))
+        metrics.recordPace(
+            rate: pace.rateNow,
+            batch: Int(batch),
+            secondsToDrained: secondsToDrained(snapshot.row.entries)
+        )
     }
 
     /// The time to send the rest of the queue at the recent speed, in seconds; nil before the first delivery.

@@ -213,7 +213,8 @@ extension TotalLimits {
             guard let most else { return 0 }
             let shares = TotalShares(of: most, limits)
             let uses = Dictionary(queues.map { ($0.region, value($0)) }) { first, _ in first }
-            return uses.map { min(1, Double($0.value) / Double(max(1, shares.allowed($0.key, uses)))) }.max() ?? 0
+            return uses.map { min(1, Double($0.value) / Double(max(1, shares.allowance(of: $0.key, usage: uses)))) }
+                .max() ?? 0
         }
         return max(total, fullest(entriesMax, \.entries), fullest(bytesMax, \.storedBytes))
     }

@@ -40,7 +40,7 @@ package final class ReplayStore: Sendable {
     /// the claim.
     let claims = Lock<[RegionID: UInt64]>([:])
     /// The blocks that the last read of each region has prefetched.
-    let prefetched = Lock<[RegionID: LoadedBlocks]>([:])
+    let prefetched = Lock<[RegionID: PrefetchedBlocks]>([:])
     package let sent: SentPositions
     /// The fencing epoch as of the last commit.
     package var epoch: UInt64 { catalog.withLock { $0.epoch } }
@@ -365,7 +365,7 @@ package final class ReplayStore: Sendable {
     }
 
     /// Increments the metric of refused calls for an append that was rejected after a wait, or by the replicated log.
-    package func countRefusedCall() { StoreMetrics().refusedCall() }
+    package func countRefusedCall() { StoreMetrics().countRefusedCall() }
 
     func cancel(_ call: AppendCall) {
         call.isCancelled.store(true, ordering: .releasing)

@@ -41,15 +41,15 @@ import Testing
         let now = System.monotonicNanoseconds
         while true {
             let before = try Self.bytesRead()
-            let known = try store.readLoaded(region, entriesMax: 100, bytesMax: .max, at: now)
+            let known = try store.readPrefetched(region, entriesMax: 100, bytesMax: .max, at: now)
             bytes += try Self.bytesRead() - before
-            #expect(try store.readLoaded(region, entriesMax: 100, bytesMax: .max, at: .max) == nil)
+            #expect(try store.readPrefetched(region, entriesMax: 100, bytesMax: .max, at: .max) == nil)
             if known == nil { elsewhere += 1 } else { here += 1 }
             var head = ReplayStore.Head(queue: 0, gone: 0)
             if let known {
                 head = known
             } else {
-                head = try await store.readOnce(region, entriesMax: 100, bytesMax: .max)
+                head = try await store.readUntilDamage(region, entriesMax: 100, bytesMax: .max)
             }
             guard !head.entries.isEmpty else { break }
             try await controller.acknowledge(region, through: head.entries.lastPosition)

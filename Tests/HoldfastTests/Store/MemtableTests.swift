@@ -128,7 +128,7 @@ import Testing
         let some = Array(keys[start..<Int.random(in: (start + 1)...keys.count, using: &random)])
         memtable.deleteAppended(some, in: Self.table)
         for key in some { other.delete(key, in: Self.table) }
-        let (left, expected) = (memtable[Self.table]?.added, other[Self.table]?.added)
+        let (left, expected) = (memtable[Self.table]?.appended, other[Self.table]?.appended)
         #expect(left?.map(\.key) == expected?.map(\.key), "seed \(seed)")
         #expect(left?.map(\.key) == keys.filter { !some.contains($0) }, "seed \(seed)")
         #expect(memtable.size == other.size, "seed \(seed)")

@@ -12,7 +12,7 @@ import Testing
         for (second, entries) in lengths.enumerated() {
             var row = RegionRow(number: 1)
             row.entries = entries
-            last = growth.note(QueueStatistics("eu", row), now: Timestamp(milliseconds: Int64(second) * 1000))
+            last = growth.record(QueueStatistics("eu", row), now: Timestamp(milliseconds: Int64(second) * 1000))
         }
         return last
     }
@@ -31,7 +31,7 @@ import Testing
         for (number, entries) in [(1, 5), (2, 50)] as [(UInt32, UInt64)] {
             var row = RegionRow(number: number)
             row.entries = entries
-            #expect(growth.note(QueueStatistics("eu", row), now: Timestamp(milliseconds: 0)) == 0)
+            #expect(growth.record(QueueStatistics("eu", row), now: Timestamp(milliseconds: 0)) == 0)
         }
     }
 }

@@ -34,7 +34,7 @@ import Testing
         }
         _ = try await controller.retryDeadLetters("eu", .all)
         var places: [UInt64?] = []
-        try await controller.store.eachQueued(for: "eu") { places.append($0.age.place?.position) }
+        try await controller.store.forEachQueuedWrite(for: "eu") { places.append($0.age.place?.position) }
         #expect(Array(places.suffix(parked.count)) == parked)
         #expect(try await rowCount(controller) > 1)
 
@@ -43,7 +43,7 @@ import Testing
         #expect(try await rowCount(controller) == 1)
         _ = try await controller.retryDeadLetters("eu", .all)
         places = []
-        try await controller.store.eachQueued(for: "eu") { places.append($0.age.place?.position) }
+        try await controller.store.forEachQueuedWrite(for: "eu") { places.append($0.age.place?.position) }
         #expect(places == [2000])
         try await controller.acknowledge("eu", through: 7501)
         #expect(try await rowCount(controller) == 0)
@@ -58,7 +58,7 @@ import Testing
         for count in 0...1 {
             var places: [UInt64?] = []
             for region in ["us", "eu"] as [RegionID] {
-                try await controller.store.eachQueued(for: region) { places.append($0.age.place?.position) }
+                try await controller.store.forEachQueuedWrite(for: region) { places.append($0.age.place?.position) }
             }
             #expect(places == [2, 3, 4, 1])
             let write = OutstandingWrite(origin: "ap", incarnation: 1, sequence: UInt64(count), key: "k", value: "")

@@ -116,8 +116,8 @@ private struct History {
         -> WriteOrder
     {
         var held = NewerWrites()
-        held.look(for: write.key)
-        for rival in rivals { held.note(rival.key, stores[store].age(of: rival, in: queue)) }
+        held.track(write.key)
+        for rival in rivals { held.record(rival.key, age: stores[store].age(of: rival, in: queue)) }
         let (answer, sameKey) = (held.order(write.key, to: age), rivals.filter { $0.key == write.key })
         if !sameKey.isEmpty { decisions.append((answer, sameKey.contains { $0.age > write.age })) }
         return answer
@@ -139,7 +139,7 @@ private struct History {
         let name = store == other ? nil : stores[store].id
         for entry in stores[store].queues[source].entries {
             let age = stores[store].age(of: entry, in: source)
-            let answer = decide(entry, name.map(age.leaving) ?? age, rivals, in: target, of: other)
+            let answer = decide(entry, name.map(age.exported) ?? age, rivals, in: target, of: other)
             guard answer == .older || pick(3) == 0 else { continue }
             stores[store].queues[source].entries.removeAll { $0.position == entry.position }
             let place = age.provenance(movedFrom: entry.position, of: UInt32(source + 1), in: name)

@@ -125,9 +125,9 @@ final class AppendOrder {
 
     private func read(_ region: RegionID, in store: StoreAccess) async throws -> NewerWrites {
         var queued = NewerWrites()
-        try await store.eachQueued(for: region) { write in
-            queued.look(for: write.key)
-            queued.note(write.key, write.age)
+        try await store.forEachQueuedWrite(for: region) { write in
+            queued.track(write.key)
+            queued.record(write.key, age: write.age)
         }
         let queue = try await store.statistics(of: region)
         departed[region] = queue.accepted - min(queue.accepted, queue.entries)

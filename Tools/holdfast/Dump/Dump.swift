@@ -106,7 +106,7 @@ struct Dump: ParsableCommand, Interruptible {
                         argument.store,
                         "Region \(name), block at position \(position): \(reason). The dump ends here."
                     )
-                case .gap(let positions) where region.gaps?.areNoted(positions) == true: break
+                case .gap(let positions) where region.gaps?.areRecorded(positions) == true: break
                 case .gap(let positions): left += try explain(positions, name, row, queue)
                 case .entries(let entries):
                     for entry in entries where range.contains(entry.position) {
@@ -137,7 +137,7 @@ struct Dump: ParsableCommand, Interruptible {
         let gaps = try queue.gaps(at: positions)
         let missing = gaps.missing(in: positions)
         guard missing.isEmpty else { throw Failure.missing(region, missing, argument.store, " The dump ends here.") }
-        let left = gaps.left(in: positions)
+        let left = gaps.behindHead(in: positions)
         if !entriesOnly, let otherwise = Self.otherwise(row, gaps.row) {
             throw Failure(
                 .inUse,

@@ -37,7 +37,7 @@ struct EntrySearch {
         }
         guard entry == nil else { return entry }
         let gaps = try queue.gaps(at: position...position)
-        guard !gaps.areNoted(position...position) else { return nil }
+        guard !gaps.areRecorded(position...position) else { return nil }
         if let damage {
             throw Failure.damaged(store, "Position \(position) of region '\(region)' cannot be read: \(damage).")
         }

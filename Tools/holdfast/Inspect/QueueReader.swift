@@ -50,7 +50,7 @@ final class QueueReader {
     /// Entries that have left the queue since the reader was created count as acknowledged at its head. A queue can
     /// have many gaps, so the result is cached, and read again only if it does not explain `positions`.
     func gaps(at positions: ClosedRange<UInt64>) throws(HoldfastError) -> QueueGaps {
-        if let knownGaps, knownGaps.areNoted(positions) { return knownGaps }
+        if let knownGaps, knownGaps.areRecorded(positions) { return knownGaps }
         let gaps = try reader.withSnapshot { (view) throws(HoldfastError) in try view.gaps(of: region, queue: queue) }
         knownGaps = gaps
         return gaps

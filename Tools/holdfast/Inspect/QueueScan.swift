@@ -17,7 +17,9 @@ struct QueueScan {
             // Fall back to time 0 if the failover state is damaged, so that the entries can still be read.
             let stored = (try? view.machine().time) ?? Timestamp(milliseconds: 0)
             var rows: [(region: RegionID, row: RegionRow, beyond: UInt64?)] = []
-            for (region, row) in try view.regionRows() { rows.append((region, row, try view.blockBeyond(row))) }
+            for (region, row) in try view.regionRows() {
+                rows.append((region, row, try view.firstBlockBeyondTail(of: row)))
+            }
             return (readingTime(stored, view.superblock.clock), rows)
         }
         (self.now, self.store) = (now, store)

@@ -53,7 +53,7 @@ extension QueuesSnapshot {
                 snapshot.states[status.region] = status.state
             }
             for (region, row) in try view.regionRows() {
-                snapshot.beyond[region] = try view.blockBeyond(row)
+                snapshot.beyond[region] = try view.firstBlockBeyondTail(of: row)
                 try view.verifyDeadLetters(region, row)
             }
             return snapshot

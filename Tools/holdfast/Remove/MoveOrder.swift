@@ -32,11 +32,11 @@ struct MoveOrder {
     /// Notes an entry of the source; `identity` is the one under which the target has accepted it, if it has.
     mutating func noteSource(_ entry: QueueEntry, acceptedAs identity: WriteIdentity?) {
         let key = entry.write.key
-        if tracksSource { foreign.look(for: key) }
+        if tracksSource { foreign.track(key) }
         guard let identity else { return }
         sharedIdentities.insert(IdentityRange(identity))
-        shared.look(for: key)
-        shared.note(key, source.age(of: entry))
+        shared.track(key)
+        shared.record(key, age: source.age(of: entry))
         lastShared[key] = entry.position
     }
 
@@ -45,20 +45,20 @@ struct MoveOrder {
 
     mutating func noteTarget(_ write: OutstandingWrite, _ age: WriteAge) {
         guard !sharedIdentities.contains(write.identity) else { return }
-        if !tracksSource { foreign.look(for: write.key) }
-        guard foreign.isLooking(for: write.key), let place = age.place, place.store == sourceStore,
+        if !tracksSource { foreign.track(write.key) }
+        guard foreign.isTracking(write.key), let place = age.place, place.store == sourceStore,
             place.queue == sourceQueue, let run = earlierRuns.first(where: { $0.contains(place.position) })
-        else { return foreign.note(write.key, age) }
-        moved[run.upperBound, default: NewerWrites()].look(for: write.key)
-        moved[run.upperBound]?.note(write.key, age)
+        else { return foreign.record(write.key, age: age) }
+        moved[run.upperBound, default: NewerWrites()].track(write.key)
+        moved[run.upperBound]?.record(write.key, age: age)
     }
 
     /// How the target's writes of the same key relate to an entry of the source.
     func order(to entry: QueueEntry) -> WriteOrder {
         let key = entry.write.key
-        guard foreign.isLooking(for: key) || lastShared[key] != nil else { return .older }
+        guard foreign.isTracking(key) || lastShared[key] != nil else { return .older }
         let own = source.age(of: entry)
-        let travelled = sourceStore.map(own.leaving) ?? own
+        let travelled = sourceStore.map(own.exported) ?? own
         var order = foreign.order(key, to: travelled)
         for (end, writes) in moved where end < entry.position { order = max(order, writes.order(key, to: travelled)) }
         return entry.position < lastShared[key] ?? 0 ? max(order, shared.order(key, to: own)) : order

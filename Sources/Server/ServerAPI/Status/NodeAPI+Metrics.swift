@@ -92,7 +92,7 @@ extension NodeAPI {
             .gauge,
             help: "The increase in the number of queued entries over the last minute.",
             view.queues.map { queue in
-                ([("region", queue.region.rawValue)], .whole(Self.growth.withLock { $0.note(queue, now: now) }))
+                ([("region", queue.region.rawValue)], .whole(Self.growth.withLock { $0.record(queue, now: now) }))
             }
         )
     }

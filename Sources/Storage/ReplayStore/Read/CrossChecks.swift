@@ -13,9 +13,9 @@ extension StoreView {
     package func verifyRegions(_ regions: [RegionID]) throws(HoldfastError) {
         guard let wanted = configuredRegions else { return }
         let (named, found) = (Set(wanted), Set(regions))
-        if let missing = wanted.first(where: { !found.contains($0) }) { throw Self.missing(missing) }
+        if let missing = wanted.first(where: { !found.contains($0) }) { throw Self.missingRegionError(missing) }
         guard let extra = regions.first(where: { !named.contains($0) }) else { return }
-        throw Self.contradiction(
+        throw Self.inconsistencyError(
             "Region '\(extra)' has a row, but is not in the controller's configuration",
             extra
         )
@@ -23,8 +23,8 @@ extension StoreView {
 
     /// Throws `damaged` if a region for which no row was found is in the controller's configuration, and so should have
     /// one.
-    func verifyUnknown(_ region: RegionID) throws(HoldfastError) {
-        if configuredRegions?.contains(region) == true { throw Self.missing(region) }
+    func verifyNotConfigured(_ region: RegionID) throws(HoldfastError) {
+        if configuredRegions?.contains(region) == true { throw Self.missingRegionError(region) }
     }
 
     /// Throws if the dead-letter count in the region's row differs from the number of rows in its table.
@@ -35,7 +35,7 @@ extension StoreView {
         guard knowsTables else { return }
         let count = try count(.dead(row.number))
         guard UInt64(count) != row.counters.dead else { return }
-        throw Self.contradiction(
+        throw Self.inconsistencyError(
             "Region '\(region)' has \(count) dead letters, but its row counts \(row.counters.dead)",
             region
         )
@@ -51,13 +51,13 @@ extension StoreView {
         try scanKeys(.history) { (key) throws(HoldfastError) in
             let number = try format("A key of 'history'") { () throws(FormatError) in try Key.number(from: key.span) }
             if let last, number != last &+ 1 {
-                throw Self.contradiction("Events \(last &+ 1) to \(number &- 1) of the history are missing")
+                throw Self.inconsistencyError("Events \(last &+ 1) to \(number &- 1) of the history are missing")
             }
             last = number
             return true
         }
         guard let last, last &+ 1 != next else { return }
-        throw Self.contradiction(
+        throw Self.inconsistencyError(
             last &+ 1 < next
                 ? "The controller's rows say that the last event is \(next &- 1), but the history ends with \(last)"
                 : "The controller's rows say that the next event is \(next), but the history goes up to \(last)"
@@ -71,11 +71,11 @@ extension StoreView {
         return try? ControllerRows.configuration(decoding: fields.span).regions
     }
 
-    private static func missing(_ region: RegionID) -> HoldfastError {
-        contradiction("The controller's configuration names region '\(region)', but its row is missing", region)
+    private static func missingRegionError(_ region: RegionID) -> HoldfastError {
+        inconsistencyError("The controller's configuration names region '\(region)', but its row is missing", region)
     }
 
-    private static func contradiction(_ what: String, _ region: RegionID? = nil) -> HoldfastError {
+    private static func inconsistencyError(_ what: String, _ region: RegionID? = nil) -> HoldfastError {
         HoldfastError(
             code: .damaged,
             message:

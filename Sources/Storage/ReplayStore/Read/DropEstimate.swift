@@ -44,7 +44,7 @@ struct TotalShares {
     /// share, whichever is greater, but at least its own share.
     ///
     /// `uses`: The current usage of each region, in the unit of the limit.
-    func allowed(_ region: RegionID, _ uses: [RegionID: UInt64]) -> UInt64 {
+    func allowance(of region: RegionID, usage uses: [RegionID: UInt64]) -> UInt64 {
         var claimed: UInt64 = 0
         for (other, share) in shares where other != region { claimed &+= max(uses[other] ?? 0, share) }
         return max(shares[region] ?? 0, limit > claimed ? limit - claimed : 0)
@@ -85,7 +85,7 @@ extension StoreTransaction.Excess {
     init(of region: RegionID, in rows: [RegionID: RegionRow], total: TotalLimits, bytes: (RegionRow) -> UInt64) {
         let limits = rows.mapValues(\.limits)
         func keep(_ most: UInt64?, _ total: UInt64?, _ value: (RegionRow) -> UInt64) -> UInt64? {
-            let share = total.map { TotalShares(of: $0, limits).allowed(region, rows.mapValues(value)) }
+            let share = total.map { TotalShares(of: $0, limits).allowance(of: region, usage: rows.mapValues(value)) }
             guard let allowed = [most, share].compactMap(\.self).min(), let row = rows[region] else { return nil }
             return value(row) > allowed ? allowed : nil
         }
@@ -121,25 +121,25 @@ extension StoreView {
                 isLocal ? $0.storedBytes : $0.rawBytes
             }
             excess.before = StoreTransaction.expiryCutoff(row, clock, now: now)
-            let estimate = try estimate(excess, region, row, decode)
+            let estimate = try estimateDrops(for: excess, region: region, row: row, decode: decode)
             if estimate != .nothing { estimates[region] = estimate }
         }
         return estimates
     }
 
     /// Returns the entries that must be dropped from the head of a queue to meet the limits in `excess`.
-    private func estimate(
-        _ excess: StoreTransaction.Excess,
-        _ region: RegionID,
-        _ row: RegionRow,
-        _ decode: (VerifiedBlock) throws(FormatError) -> [QueueEntry]
+    private func estimateDrops(
+        for excess: StoreTransaction.Excess,
+        region: RegionID,
+        row: RegionRow,
+        decode: (VerifiedBlock) throws(FormatError) -> [QueueEntry]
     ) throws(HoldfastError) -> DropEstimate {
         // Each limit requires the head to advance to some position. The greatest of these positions satisfies all
         // limits.
         var head = row.headPosition
         let runs =
             row.hasGaps
-            ? try gaps(of: region, queue: row.number).unnoted(in: head...(row.nextPosition - 1))
+            ? try gaps(of: region, queue: row.number).unrecorded(in: head...(row.nextPosition - 1))
             : [head...(row.nextPosition - 1)]
         var over = row.entries - min(row.entries, excess.entriesAtMost ?? .max)
         for run in runs where over > 0 {

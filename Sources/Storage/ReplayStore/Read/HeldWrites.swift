@@ -72,34 +72,34 @@ extension StoreReading {
         var earlierLetters = NewerWrites()
         // To save memory, only keys with several writes are tracked. A collision merely tracks another key.
         var keyHashes: Set<Int> = []
-        try await eachLetter(of: region, selection) { letter in
-            if !keyHashes.insert(letter.key.hashValue).inserted { earlierLetters.look(for: letter.key) }
+        try await forEachDeadLetter(of: region, selection) { letter in
+            if !keyHashes.insert(letter.key.hashValue).inserted { earlierLetters.track(letter.key) }
         }
         guard !keyHashes.isEmpty else { return findings }
-        try await eachQueued(for: region) { write in
+        try await forEachQueuedWrite(for: region) { write in
             guard keyHashes.contains(write.key.hashValue) else { return }
-            newer.look(for: write.key)
-            newer.note(write.key, write.age)
+            newer.track(write.key)
+            newer.record(write.key, age: write.age)
         }
         let restoredAt = try await read { $0.retainedChanges().lastRestore }
-        try await eachLetter(of: region, selection) { letter in
+        try await forEachDeadLetter(of: region, selection) { letter in
             let queued = newer.order(letter.key, to: letter.age)
             if queued != .older { findings.queuedKey = findings.queuedKey ?? letter.key }
             // A write that was retried and rejected again comes after the newer dead letters of its key.
             let order = max(queued, earlierLetters.order(letter.key, to: letter.age))
             findings.add(order, for: letter.key, at: letter.position)
-            earlierLetters.note(letter.key, letter.age)
+            earlierLetters.record(letter.key, age: letter.age)
             if let restoredAt, letter.age.mayPredate(restoredAt) { findings.predatesRestore = true }
         }
         return findings
     }
 
-    private func eachLetter(
+    private func forEachDeadLetter(
         of region: RegionID,
         _ selection: DeadLetterSelection,
         _ body: (HeldWrite) -> Void
     ) async throws(HoldfastError) {
-        try await inSteps(of: region, body) { (view, _, start, step) throws(HoldfastError) in
+        try await scanInSteps(of: region, body) { (view, _, start, step) throws(HoldfastError) in
             try view.deadLetters(of: region, from: start) { (letter) throws(HoldfastError) in
                 guard step.bytes < view.readBytes else { return step.stop(at: letter.position) }
                 step.bytes += letter.write.rawBytes
@@ -110,9 +110,9 @@ extension StoreReading {
     }
 
     /// Calls `body` with each queued write, except for those in damaged blocks.
-    package func eachQueued(for region: RegionID, _ body: (HeldWrite) -> Void) async throws(HoldfastError) {
+    package func forEachQueuedWrite(for region: RegionID, _ body: (HeldWrite) -> Void) async throws(HoldfastError) {
         let codec = codec
-        try await inSteps(of: region, body) { (view, row, start, step) throws(HoldfastError) in
+        try await scanInSteps(of: region, body) { (view, row, start, step) throws(HoldfastError) in
             let first = try view.blockStart(of: row.number, at: start)
             let head = max(row.headPosition, start)
             try view.forEachBlock(of: row.number, from: first) { (block) throws(HoldfastError) in
@@ -129,7 +129,7 @@ extension StoreReading {
 
     /// Calls `read` in a series of short transactions, each resuming where the last one stopped, and passes the writes
     /// that it collects to `body`.
-    private func inSteps(
+    private func scanInSteps(
         of region: RegionID,
         _ body: (HeldWrite) -> Void,
         _ read: @escaping @Sendable (borrowing StoreView, RegionRow, UInt64, inout Step) throws(HoldfastError) -> Void

@@ -19,41 +19,42 @@ struct Memtable: Sendable {
         /// Whether all pairs that the data file has in this table were deleted.
         fileprivate(set) var isCleared = false
         /// The keys that were deleted from the front of the data file's table, in order.
-        fileprivate(set) var front: [[UInt8]] = []
+        fileprivate(set) var deletedFromFront: [[UInt8]] = []
         /// Inserted and updated pairs, and tombstones for deleted pairs of the data file.
         fileprivate(set) var rows = SortedRows()
         /// The pairs that were appended at the end of the table, such as new blocks of a queue.
         ///
         /// A scan returns them after all other pairs, even if the data file has a damaged key that is greater.
-        fileprivate(set) var added = SortedRows()
+        fileprivate(set) var appended = SortedRows()
         /// Whether `rows` shadows a pair of the data file.
         fileprivate var hasReplaced = false
 
-        fileprivate var size: Int { rows.size + added.size + 64 * front.count }
+        fileprivate var size: Int { rows.size + appended.size + 64 * deletedFromFront.count }
 
         /// Returns the value or tombstone for `key`; nil if the memtable has neither, so that the data file must be
         /// read.
         func pair(_ key: [UInt8]) -> SortedRows.Pair? {
-            if let pair = rows[key] ?? added[key] { return pair }
-            return isCleared || isAtFront(key) ? SortedRows.Pair(key: key, value: nil) : nil
+            if let pair = rows[key] ?? appended[key] { return pair }
+            return isCleared || isDeletedFromFront(key) ? SortedRows.Pair(key: key, value: nil) : nil
         }
 
         /// Whether `key` is one of the keys that were deleted from the front of the data file's table.
-        func isAtFront(_ key: [UInt8]) -> Bool {
-            let index = front.partitionPoint { !$0.precedes(key) }
-            return index < front.count && front[index] == key
+        func isDeletedFromFront(_ key: [UInt8]) -> Bool {
+            let index = deletedFromFront.partitionPoint { !$0.precedes(key) }
+            return index < deletedFromFront.count && deletedFromFront[index] == key
         }
 
-        /// Stores a pair in `added` if it replaces an appended pair or is a new pair that sorts after the first one,
+        /// Stores a pair in `appended` if it replaces an appended pair or is a new pair that sorts after the first one,
         /// and otherwise in `rows`.
         ///
-        /// A scan returns `added` last, so the pieces of an appended block that was split must stay there to remain in
-        /// order.
+        /// A scan returns `appended` last, so the pieces of an appended block that was split must stay there to remain
+        /// in order.
         fileprivate mutating func put(_ pair: SortedRows.Pair) {
-            guard let first = added.first, pair.isNew ? first.key.precedes(pair.key) : added[pair.key] != nil else {
+            guard let first = appended.first, pair.isNew ? first.key.precedes(pair.key) : appended[pair.key] != nil
+            else {
                 return set(pair)
             }
-            added.set(pair)
+            appended.set(pair)
         }
 
         private mutating func set(_ pair: SortedRows.Pair) {
@@ -62,7 +63,7 @@ struct Memtable: Sendable {
         }
 
         fileprivate mutating func delete(_ key: [UInt8]) {
-            if added.remove(key) || rows.removeNew(key) { return }
+            if appended.remove(key) || rows.removeNew(key) { return }
             if isCleared { _ = rows.remove(key) } else { set(SortedRows.Pair(key: key, value: nil)) }
         }
     }
@@ -85,7 +86,7 @@ struct Memtable: Sendable {
     private func index(of table: Table) -> Int? { tables.indices.first { tables[$0].table == table } }
 
     /// Returns the index of `table` in `tables`, first adding an empty set of changes for it if necessary.
-    private mutating func add(_ table: Table) -> Int {
+    private mutating func indexOrInsert(_ table: Table) -> Int {
         if let index = index(of: table) { return index }
         tables.append((table, Changes()))
         return tables.count - 1
@@ -100,7 +101,7 @@ struct Memtable: Sendable {
         case .append: append(change.value, key: key, to: table)
         case .delete: delete(key, in: table)
         case .deleteFirst: deleteFirst(key, in: table)
-        case .make: make(table)
+        case .make: createTable(table)
         case .clear: clear(table)
         }
     }
@@ -112,7 +113,7 @@ struct Memtable: Sendable {
     ///
     /// `isNew`: Whether the data file has no pair with this key.
     mutating func put(_ value: [UInt8], key: [UInt8], in table: Table, isNew: Bool = false) {
-        tables[add(table)].changes.put(SortedRows.Pair(key: key, value: value, isNew: isNew))
+        tables[indexOrInsert(table)].changes.put(SortedRows.Pair(key: key, value: value, isNew: isNew))
     }
 
     /// Replaces the value of a key that was put since the last checkpoint; returns false if the memtable has no such
@@ -124,38 +125,38 @@ struct Memtable: Sendable {
 
     /// Adds a new pair at the end of `table`, so that scans return it after the pairs of the data file.
     mutating func append(_ value: [UInt8], key: [UInt8], to table: Table) {
-        tables[add(table)].changes.added.set(SortedRows.Pair(key: key, value: value, isNew: true))
+        tables[indexOrInsert(table)].changes.appended.set(SortedRows.Pair(key: key, value: value, isNew: true))
     }
 
     /// Deletes a run of adjacent appended pairs, which is equivalent to deleting them one by one.
     mutating func deleteAppended(_ keys: [[UInt8]], in table: Table) {
-        tables[add(table)].changes.added.remove(keys)
+        tables[indexOrInsert(table)].changes.appended.remove(keys)
     }
 
     /// Deletes a pair, if it exists.
-    mutating func delete(_ key: [UInt8], in table: Table) { tables[add(table)].changes.delete(key) }
+    mutating func delete(_ key: [UInt8], in table: Table) { tables[indexOrInsert(table)].changes.delete(key) }
 
     /// Deletes the first pair of a table.
     ///
-    /// Such deletions are recorded in the list `front` instead of as tombstones, so that a scan can skip all of them at
-    /// once.
+    /// Such deletions are recorded in the list `deletedFromFront` instead of as tombstones, so that a scan can skip all
+    /// of them at once.
     mutating func deleteFirst(_ key: [UInt8], in table: Table) {
-        guard deletesByPlace(key, in: table) else { return delete(key, in: table) }
-        tables[add(table)].changes.front.append(key)
+        guard deletesInPhysicalOrder(key, in: table) else { return delete(key, in: table) }
+        tables[indexOrInsert(table)].changes.deletedFromFront.append(key)
     }
 
-    /// Whether ``deleteFirst(_:in:)`` would record the deletion in `front`, which removes the data file's first pair by
-    /// its position; otherwise it deletes by key.
-    func deletesByPlace(_ key: [UInt8], in table: Table) -> Bool {
+    /// Whether ``deleteFirst(_:in:)`` would record the deletion in `deletedFromFront`, which removes the data file's
+    /// first pair by its position; otherwise it deletes by key.
+    func deletesInPhysicalOrder(_ key: [UInt8], in table: Table) -> Bool {
         guard let changes = self[table] else { return true }
-        return !changes.isCleared && !changes.hasReplaced && changes.rows[key] == nil && changes.added[key] == nil
+        return !changes.isCleared && !changes.hasReplaced && changes.rows[key] == nil && changes.appended[key] == nil
     }
 
     /// Creates a table without pairs.
-    mutating func make(_ table: Table) { _ = add(table) }
+    mutating func createTable(_ table: Table) { _ = indexOrInsert(table) }
 
     /// Deletes every pair of a table, but not the table itself.
-    mutating func clear(_ table: Table) { tables[add(table)].changes = Changes(isCleared: true) }
+    mutating func clear(_ table: Table) { tables[indexOrInsert(table)].changes = Changes(isCleared: true) }
 }
 
 /// A sorted map from keys to values or tombstones.
@@ -175,57 +176,57 @@ struct SortedRows: Sendable {
     }
 
     /// The location of a pair, as a chunk and an index within it, or the location after the last pair.
-    struct Place: Sendable {
+    struct Location: Sendable {
         fileprivate var piece: Int
         fileprivate var index: Int
     }
 
     private static let pieceMax = 32
     /// The pairs in key order, divided into chunks, none of which is empty.
-    private var pieces: [[Pair]] = []
+    private var chunks: [[Pair]] = []
     /// The approximate size of all pairs in memory, in bytes.
     private(set) var size = 0
 
-    var isEmpty: Bool { pieces.isEmpty }
+    var isEmpty: Bool { chunks.isEmpty }
 
-    var first: Pair? { pieces.first?.first }
+    var first: Pair? { chunks.first?.first }
 
-    subscript(_ place: Place) -> Pair? {
-        place.piece < pieces.count ? pieces[place.piece][place.index] : nil
+    subscript(_ place: Location) -> Pair? {
+        place.piece < chunks.count ? chunks[place.piece][place.index] : nil
     }
 
     /// The pair of a key; nil if there is none.
     subscript(_ key: [UInt8]) -> Pair? {
-        guard let pair = self[place(from: key)], pair.key == key else { return nil }
+        guard let pair = self[lowerBound(of: key)], pair.key == key else { return nil }
         return pair
     }
 
     /// Returns the location of the first pair whose key is `key` or greater.
-    func place(from key: [UInt8]) -> Place {
+    func lowerBound(of key: [UInt8]) -> Location {
         // Search over the indices instead of the elements, because passing a pair to the closure would copy it.
-        let piece = pieces.indices.partitionPoint { !pieces[$0][pieces[$0].count - 1].key.precedes(key) }
-        guard piece < pieces.count else { return Place(piece: piece, index: 0) }
+        let piece = chunks.indices.partitionPoint { !chunks[$0][chunks[$0].count - 1].key.precedes(key) }
+        guard piece < chunks.count else { return Location(piece: piece, index: 0) }
         // The last pair of this chunk is known to be at or after `key`, so search only the pairs before it.
-        let others = 0..<(pieces[piece].count - 1)
-        return Place(piece: piece, index: others.partitionPoint { !pieces[piece][$0].key.precedes(key) })
+        let others = 0..<(chunks[piece].count - 1)
+        return Location(piece: piece, index: others.partitionPoint { !chunks[piece][$0].key.precedes(key) })
     }
 
     /// Returns the location of the pair that follows the one at `place`.
-    func next(_ place: Place) -> Place {
-        place.index + 1 < pieces[place.piece].count
-            ? Place(piece: place.piece, index: place.index + 1) : Place(piece: place.piece + 1, index: 0)
+    func next(_ place: Location) -> Location {
+        place.index + 1 < chunks[place.piece].count
+            ? Location(piece: place.piece, index: place.index + 1) : Location(piece: place.piece + 1, index: 0)
     }
 
     /// Returns the last pair, other than a tombstone, whose key is `key` or less.
     func last(upTo key: [UInt8]) -> Pair? {
-        var place = place(from: key)
+        var place = lowerBound(of: key)
         if let pair = self[place], pair.key == key, pair.value != nil { return pair }
         while place.piece > 0 || place.index > 0 {
             if place.index > 0 {
                 place.index -= 1
             } else {
                 place.piece -= 1
-                place.index = pieces[place.piece].count - 1
+                place.index = chunks[place.piece].count - 1
             }
             if let pair = self[place], pair.value != nil { return pair }
         }
@@ -234,49 +235,49 @@ struct SortedRows: Sendable {
 
     /// Replaces the value of `key`; returns false and changes nothing if the key is absent or has a tombstone.
     mutating func replace(_ value: [UInt8], of key: [UInt8]) -> Bool {
-        let place = place(from: key)
-        guard place.piece < pieces.count, pieces[place.piece][place.index].key == key,
-            let sizeBefore = pieces[place.piece][place.index].value?.count
+        let place = lowerBound(of: key)
+        guard place.piece < chunks.count, chunks[place.piece][place.index].key == key,
+            let sizeBefore = chunks[place.piece][place.index].value?.count
         else { return false }
         size += value.count - sizeBefore
-        pieces[place.piece][place.index].value = value
+        chunks[place.piece][place.index].value = value
         return true
     }
 
     mutating func set(_ pair: Pair) {
-        let last = pieces.count - 1
-        guard last >= 0, !pieces[last][pieces[last].count - 1].key.precedes(pair.key) else {
+        let last = chunks.count - 1
+        guard last >= 0, !chunks[last][chunks[last].count - 1].key.precedes(pair.key) else {
             // The key is greater than all others, so append the pair. This is the usual case, because the blocks of a
             // queue are added in order.
             size += pair.size
-            if last >= 0, pieces[last].count < Self.pieceMax {
-                pieces[last].append(pair)
+            if last >= 0, chunks[last].count < Self.pieceMax {
+                chunks[last].append(pair)
             } else {
-                pieces.append([pair])
+                chunks.append([pair])
             }
             return
         }
-        let place = place(from: pair.key)
-        if pieces[place.piece][place.index].key == pair.key {
-            size += pair.size - pieces[place.piece][place.index].size
-            pieces[place.piece][place.index].value = pair.value
+        let place = lowerBound(of: pair.key)
+        if chunks[place.piece][place.index].key == pair.key {
+            size += pair.size - chunks[place.piece][place.index].size
+            chunks[place.piece][place.index].value = pair.value
             return
         }
         size += pair.size
-        pieces[place.piece].insert(pair, at: place.index)
-        guard pieces[place.piece].count > Self.pieceMax else { return }
-        let half = Array(pieces[place.piece][(Self.pieceMax / 2)...])
-        pieces[place.piece].removeLast(half.count)
-        pieces.insert(half, at: place.piece + 1)
+        chunks[place.piece].insert(pair, at: place.index)
+        guard chunks[place.piece].count > Self.pieceMax else { return }
+        let half = Array(chunks[place.piece][(Self.pieceMax / 2)...])
+        chunks[place.piece].removeLast(half.count)
+        chunks.insert(half, at: place.piece + 1)
     }
 
     /// Removes the pair of a key; false if there is none.
     mutating func remove(_ key: [UInt8]) -> Bool {
-        let place = place(from: key)
+        let place = lowerBound(of: key)
         guard let pair = self[place], pair.key == key else { return false }
         size -= pair.size
-        pieces[place.piece].remove(at: place.index)
-        if pieces[place.piece].isEmpty { pieces.remove(at: place.piece) }
+        chunks[place.piece].remove(at: place.index)
+        if chunks[place.piece].isEmpty { chunks.remove(at: place.piece) }
         return true
     }
 
@@ -284,18 +285,18 @@ struct SortedRows: Sendable {
     mutating func remove(_ keys: [[UInt8]]) {
         var left = keys[...]
         guard let first = left.first else { return }
-        var (piece, index) = (place(from: first).piece, place(from: first).index)
+        var (piece, index) = (lowerBound(of: first).piece, lowerBound(of: first).index)
         while !left.isEmpty {
-            precondition(piece < pieces.count, "\(left.count) pairs to remove are missing")
-            let end = Swift.min(index + left.count, pieces[piece].count)
-            for pair in pieces[piece][index..<end] {
+            precondition(piece < chunks.count, "\(left.count) pairs to remove are missing")
+            let end = Swift.min(index + left.count, chunks[piece].count)
+            for pair in chunks[piece][index..<end] {
                 precondition(pair.key == left.popFirst(), "the pairs to remove are no neighbours")
                 size -= pair.size
             }
-            if index == 0, end == pieces[piece].count {
-                pieces.remove(at: piece)
+            if index == 0, end == chunks[piece].count {
+                chunks.remove(at: piece)
             } else {
-                pieces[piece].removeSubrange(index..<end)
+                chunks[piece].removeSubrange(index..<end)
                 (piece, index) = (piece + 1, 0)
             }
         }
@@ -307,7 +308,7 @@ struct SortedRows: Sendable {
 }
 
 extension SortedRows: Sequence {
-    func makeIterator() -> FlattenSequence<[[Pair]]>.Iterator { pieces.joined().makeIterator() }
+    func makeIterator() -> FlattenSequence<[[Pair]]>.Iterator { chunks.joined().makeIterator() }
 }
 
 extension RandomAccessCollection where Index == Int {

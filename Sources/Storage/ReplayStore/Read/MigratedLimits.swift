@@ -25,8 +25,8 @@ extension StoreView {
                 findings.append("\(size), and its byte limit is \(limit).")
             }
             if let shares {
-                let allowed = shares.allowed(region, after)
-                if new > allowed, new > old || allowed < shares.allowed(region, before) {
+                let allowed = shares.allowance(of: region, usage: after)
+                if new > allowed, new > old || allowed < shares.allowance(of: region, usage: before) {
                     findings.append("\(size), and the total byte limit leaves it \(allowed).")
                 }
             }
@@ -34,7 +34,8 @@ extension StoreView {
         return findings
     }
 
-    /// The row `clock` with which replicas give this store's entries the age that they have here; nil if none is needed.
+    /// The row `clock` with which replicas give this store's entries the age that they have here; nil if none is
+    /// needed.
     package func clockForReplicas(at reading: StoreClock.Reading) throws(HoldfastError) -> StoreClock? {
         guard superblock.mode == .local else { return superblock.clock }
         let rows = try regionRows()
@@ -45,7 +46,8 @@ extension StoreView {
         let stored = try MachineRows.load(rows.map(\.0), rows: try machineRows()).time
         let oldest = rows.filter { $0.1.entries > 0 }.map(\.1.oldestEnqueuedAt).min()
         let clock = StoreClock.resumed(superblock.clock, stored: stored, oldest: oldest, reading).clock
-        // The log's time does not start before the wall clock. A step forward to that time does not count as age either.
+        // The log's time does not start before the wall clock. A step forward to that time does not count as age
+        // either.
         return StoreClock.resumed(clock, stored: reading.wall, oldest: oldest, reading).clock
     }
 }

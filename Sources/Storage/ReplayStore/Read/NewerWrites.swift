@@ -15,13 +15,13 @@ package struct NewerWrites {
     package var hasKeys: Bool { !newest.isEmpty }
 
     /// Starts to track a key; the writes of all other keys are ignored.
-    package mutating func look(for key: [UInt8]) { newest[key] = newest[key] ?? [] }
+    package mutating func track(_ key: [UInt8]) { newest[key] = newest[key] ?? [] }
 
-    package func isLooking(for key: [UInt8]) -> Bool { newest[key] != nil }
+    package func isTracking(_ key: [UInt8]) -> Bool { newest[key] != nil }
 
-    package mutating func note(_ key: [UInt8], _ age: WriteAge) {
+    package mutating func record(_ key: [UInt8], age: WriteAge) {
         guard var known = newest[key] else { return }
-        if !known.indices.contains(where: { known[$0].absorb(age) }) { known.append(age) }
+        if !known.indices.contains(where: { known[$0].mergeEvidence(age) }) { known.append(age) }
         newest[key] = known
     }
 

@@ -21,25 +21,25 @@ package struct QueueGaps: Sendable {
     }
 
     /// Whether the table `lost` lists every position of `range` as a gap.
-    package func areNoted(_ range: ClosedRange<UInt64>) -> Bool { unnoted(in: range).isEmpty }
+    package func areRecorded(_ range: ClosedRange<UInt64>) -> Bool { unrecorded(in: range).isEmpty }
 
     /// Given a `range` of positions without entries, returns the parts that are damage: those at or after the head that
     /// the table `lost` does not list.
     package func missing(in range: ClosedRange<UInt64>) -> [ClosedRange<UInt64>] {
         guard let row, range.upperBound >= row.headPosition else { return [] }
-        return unnoted(in: max(range.lowerBound, row.headPosition)...range.upperBound)
+        return unrecorded(in: max(range.lowerBound, row.headPosition)...range.upperBound)
     }
 
     /// Given a `range` of positions without entries, returns the parts that are absent because the queue's head has
     /// moved past them, excluding recorded gaps.
-    package func left(in range: ClosedRange<UInt64>) -> [ClosedRange<UInt64>] {
+    package func behindHead(in range: ClosedRange<UInt64>) -> [ClosedRange<UInt64>] {
         guard let row else { return [range] }
         guard range.lowerBound < row.headPosition else { return [] }
-        return unnoted(in: range.lowerBound...min(range.upperBound, row.headPosition - 1))
+        return unrecorded(in: range.lowerBound...min(range.upperBound, row.headPosition - 1))
     }
 
     /// Returns the parts of `range` that the table `lost` does not list as gaps.
-    package func unnoted(in range: ClosedRange<UInt64>) -> [ClosedRange<UInt64>] {
+    package func unrecorded(in range: ClosedRange<UInt64>) -> [ClosedRange<UInt64>] {
         var parts: [ClosedRange<UInt64>] = []
         var next = range.lowerBound
         for known in noted[noted.partitionPoint { $0.upperBound >= range.lowerBound }...] {
@@ -56,7 +56,7 @@ extension StoreView {
     /// Returns the information needed to decide which missing positions in a region's queue `number` are damage.
     package func gaps(of region: RegionID, queue number: UInt32) throws(HoldfastError) -> QueueGaps {
         guard let row = try regionRow(region), row.number == number else { return QueueGaps(row: nil, noted: []) }
-        return QueueGaps(row: row, noted: try notedGaps(of: region, queue: number).map(\.range))
+        return QueueGaps(row: row, noted: try recordedGaps(of: region, queue: number).map(\.range))
     }
 
 }
@@ -66,7 +66,7 @@ extension RowReader where Self: ~Copyable {
     /// chain continues after the gap.
     ///
     /// Damaged rows of the table are ignored.
-    package func notedGaps(
+    package func recordedGaps(
         of region: RegionID,
         queue number: UInt32
     ) throws(HoldfastError) -> [(range: ClosedRange<UInt64>, anchor: Hash128)] {
@@ -113,7 +113,7 @@ extension StoreView {
     /// Returns the position of the first block that starts at or after `row.nextPosition`; nil if there is none.
     ///
     /// A consistent store has no such block. If there is one, the region's row is older than the queue's blocks.
-    package func blockBeyond(_ row: RegionRow) throws(HoldfastError) -> UInt64? {
+    package func firstBlockBeyondTail(of row: RegionRow) throws(HoldfastError) -> UInt64? {
         var beyond: UInt64?
         try forEachBlockPosition(of: row.number, from: row.nextPosition) { position in
             beyond = position

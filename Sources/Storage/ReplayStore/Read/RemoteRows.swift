@@ -96,7 +96,7 @@ final class ExcerptRows {
             longer.bytes = max(longer.bytes, min(4 * part.range.bytes, 2 * RowExcerpt.bytesMax))
         }
         if readsValues { sizes[table] = Self.pageBytes }
-        throw miss(longer)
+        throw recordMiss(longer)
     }
 
     func space() throws(HoldfastError) -> StoreView.Space {
@@ -117,7 +117,7 @@ final class ExcerptRows {
         let furthest =
             parts.first(where: \.isLast) ?? parts.max { ($0.rows.last?.key ?? []).precedes($1.rows.last?.key ?? []) }
         guard let furthest else {
-            throw miss(
+            throw recordMiss(
                 RowExcerpt.Range(table, start: key, bytes: sizes[table] ?? Self.firstBytes, hasValues: hasValues)
             )
         }
@@ -125,7 +125,7 @@ final class ExcerptRows {
         return furthest
     }
 
-    private func miss(_ range: RowExcerpt.Range) -> HoldfastError {
+    private func recordMiss(_ range: RowExcerpt.Range) -> HoldfastError {
         needed.insert(range)
         isComplete = false
         return Self.missing

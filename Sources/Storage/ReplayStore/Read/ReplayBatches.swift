@@ -170,8 +170,8 @@ extension ReplayStore {
     }
 
     /// Runs `body` in a transaction, while nothing else can claim the region's queue.
-    package func holding<Value: Sendable>(
-        _ region: RegionID,
+    package func transactWithClaim<Value: Sendable>(
+        on region: RegionID,
         _ body: @escaping @Sendable (inout StoreTransaction) throws(HoldfastError) -> Value
     ) async throws(HoldfastError) -> Value {
         let claim = try claimQueue(region)
@@ -244,7 +244,7 @@ extension ReplayStore {
                     try view.head(of: region, from: position, entriesMax: entriesMax, bytesMax: bytesMax, codec)
                 }
             } else {
-                head = try await readOnce(region, entriesMax: entriesMax, bytesMax: bytesMax)
+                head = try await readUntilDamage(region, entriesMax: entriesMax, bytesMax: bytesMax)
             }
             if !head.entries.isEmpty { last = (head.queue, head.entries.lastPosition) }
             guard position == nil, head.entries.isEmpty, head.isDamaged else { return head }

@@ -16,7 +16,7 @@ extension ReplayStore {
         try checkProcess()
         let result = await withCheckedContinuation {
             (waiting: CheckedContinuation<Result<Value, HoldfastError>, Never>) in
-            readQueue.async { waiting.resume(returning: self.readNow(body)) }
+            readQueue.async { waiting.resume(returning: self.readSnapshot(body)) }
         }
         return try result.get()
     }
@@ -27,15 +27,15 @@ extension ReplayStore {
     }
 
     /// Runs `body` on a snapshot of the last commit, on the calling thread.
-    func readHere<Value>(
+    func readInline<Value>(
         _ body: (borrowing StoreView) throws(HoldfastError) -> Value
     ) throws(HoldfastError) -> Value {
         try checkProcess()
         // `sync` runs the read on this thread, but through the `readers` dispatch queue, so that `close` waits for it.
-        return try readQueue.sync { readNow(body) }.get()
+        return try readQueue.sync { readSnapshot(body) }.get()
     }
 
-    private func readNow<Value>(
+    private func readSnapshot<Value>(
         _ body: (borrowing StoreView) throws(HoldfastError) -> Value
     ) -> Result<Value, HoldfastError> {
         do throws(HoldfastError) {
@@ -47,14 +47,14 @@ extension ReplayStore {
             guard let opened else {
                 throw groupCommit.staged.withLock { $0.isClosing ? nil : $0.poison } ?? GroupCommit.closed
             }
-            return .success(try body(try StoreView.open(try rows(opened.environment), isNew: false)))
+            return .success(try body(try StoreView.open(try beginSnapshot(in: opened.environment), isNew: false)))
         } catch {
             return .failure(error.at(path))
         }
     }
 
     /// Returns a snapshot of the last commit: an LMDB read transaction and the memtable that belongs to it.
-    private func rows(_ environment: Environment) throws(HoldfastError) -> RowSource {
+    private func beginSnapshot(in environment: Environment) throws(HoldfastError) -> RowSource {
         while true {
             let lmdb = try Self.beginRead(environment)
             let number = lmdb.number
@@ -98,7 +98,7 @@ extension StoreView {
         entriesMax: Int,
         bytesMax: Int,
         _ codec: FrameCodec,
-        loaded: LoadedBlocks? = nil
+        loaded: PrefetchedBlocks? = nil
     ) throws(HoldfastError) -> ReplayStore.Head {
         guard let row = try regionRow(region) else { throw .unknownRegion(region) }
         var reader = HeadReader(
@@ -115,8 +115,8 @@ extension StoreView {
         var isLoaded = true
         let firstBlock = position > row.headPosition ? try block(containing: position, of: row.number) : 0
         try forEachBlock(of: row.number, from: firstBlock) { (block) throws(HoldfastError) in
-            isLoaded = loaded?.has(block, memtableStart: memtableStart) ?? true
-            return isLoaded && reader.take(block)
+            isLoaded = loaded?.isInMemory(block, memtableStart: memtableStart) ?? true
+            return isLoaded && reader.visit(block)
         }
         return reader.finish(isLoaded: isLoaded)
     }
@@ -181,8 +181,8 @@ private struct HeadReader {
     private let blocksStay: Bool
     /// The uncompressed size in bytes, according to their headers, of the blocks whose decoding was deferred.
     private var bytes = 0
-    private var waiting: [Waiting] = []
-    /// The estimated cost of decoding the blocks in `waiting`: their uncompressed size in bytes, discounted for blocks
+    private var deferred: [Waiting] = []
+    /// The estimated cost of decoding the blocks in `deferred`: their uncompressed size in bytes, discounted for blocks
     /// that need no decompression.
     private var waitingWork = 0
     /// The deliberately removed ranges that the read may skip, as a map from each range's first position to the
@@ -214,27 +214,27 @@ private struct HeadReader {
 
     /// Decodes the next block of the queue, or defers it for parallel decoding; returns false if the read needs no more
     /// blocks.
-    mutating func take(_ block: borrowing StoredBlock) -> Bool {
+    mutating func visit(_ block: borrowing StoredBlock) -> Bool {
         isFull = head.entries.count >= entriesMax
         if isFull { return false }
         // Decode the first block at once, because a short read needs no other. Also decode at once if the block's bytes
         // will not stay valid.
         guard blocksStay, !head.entries.isEmpty else {
-            return add(Self.decode(block.key, block.bytes, store, head.queue, codec))
+            return add(Self.decode(key: block.key, bytes: block.bytes, store: store, queue: head.queue, codec: codec))
         }
         let rawBytes = Int(BlockHeader.claimedRawBytes(block.bytes))
         bytes += rawBytes
-        if waiting.count == Self.togetherMax || bytes > bytesMax || hasEnough(before: block.key) {
-            guard addWaiting() else { return false }
+        if deferred.count == Self.togetherMax || bytes > bytesMax || hasEnough(before: block.key) {
+            guard decodeDeferred() else { return false }
         }
-        waiting.append(Waiting(key: block.key, bytes: SharedBytes(unretained: block.bytes)))
+        deferred.append(Waiting(key: block.key, bytes: SharedBytes(unretained: block.bytes)))
         // Only a compressed block is smaller than its writes. An uncompressed one is cheaper to decode, so it adds less
         // to the estimate.
         waitingWork += block.bytes.count < rawBytes ? rawBytes : rawBytes / Self.plainBytesFactor
         return true
     }
 
-    /// Whether the blocks in `waiting`, which end before the block with `key`, hold enough entries to reach
+    /// Whether the blocks in `deferred`, which end before the block with `key`, hold enough entries to reach
     /// `entriesMax`.
     private func hasEnough(before key: [UInt8]) -> Bool {
         guard let position = try? Key.number(from: key.span), position > next else { return false }
@@ -248,7 +248,7 @@ private struct HeadReader {
     consuming func finish(isLoaded: Bool) -> ReplayStore.Head {
         head.isLoaded = isLoaded
         guard isLoaded else { return head }
-        _ = addWaiting()
+        _ = decodeDeferred()
         // Unless a limit stopped the read, it must have reached the end position in the region's row. Otherwise blocks
         // are missing.
         skipRemoved()
@@ -262,15 +262,17 @@ private struct HeadReader {
 
     /// Decodes the deferred blocks and adds their entries to the result; returns false if the read needs no more
     /// blocks.
-    private mutating func addWaiting() -> Bool {
-        guard !waiting.isEmpty else { return true }
-        let (blocks, store, queue, codec) = (waiting, store, head.queue, codec)
+    private mutating func decodeDeferred() -> Bool {
+        guard !deferred.isEmpty else { return true }
+        let (blocks, store, queue, codec) = (deferred, store, head.queue, codec)
         let decode = { @Sendable (index: Int) in
-            blocks[index].bytes.withSpan { Self.decode(blocks[index].key, $0, store, queue, codec) }
+            blocks[index].bytes.withSpan {
+                Self.decode(key: blocks[index].key, bytes: $0, store: store, queue: queue, codec: codec)
+            }
         }
         let isLong = waitingWork >= Self.parallelWorkMin
         let decoded = isLong ? Parallel.map(blocks.count, decode) : blocks.indices.map(decode)
-        waiting.removeAll(keepingCapacity: true)
+        deferred.removeAll(keepingCapacity: true)
         waitingWork = 0
         for block in decoded {
             isFull = head.entries.count >= entriesMax
@@ -300,11 +302,11 @@ private struct HeadReader {
     }
 
     private static func decode(
-        _ key: [UInt8],
-        _ bytes: Span<UInt8>,
-        _ store: StoreID,
-        _ queue: UInt32,
-        _ codec: FrameCodec
+        key: [UInt8],
+        bytes: Span<UInt8>,
+        store: StoreID,
+        queue: UInt32,
+        codec: FrameCodec
     ) -> Decoded? {
         let block = StoredBlock(key: key, bytes: bytes, store: store, queue: queue)
         guard let header = try? block.header(), let content = try? header.content(of: bytes, codec),
@@ -319,7 +321,7 @@ private struct HeadReader {
 /// Handing a short read to another thread and back takes about as long as the read itself, but a page fault on a slow
 /// disk would block a thread of the cooperative pool. A task therefore reads on its own thread only if all the blocks
 /// it needs are in memory, because they were either prefetched or are still in the memtable.
-package struct LoadedBlocks: Sendable {
+package struct PrefetchedBlocks: Sendable {
     /// The position of the first entry of the last block that was prefetched.
     private let last: UInt64
     /// The monotonic time after which the kernel may have evicted the blocks from the page cache.
@@ -363,7 +365,7 @@ package struct LoadedBlocks: Sendable {
     /// Whether a block can be read without disk I/O, because it was prefetched or is in the memtable.
     ///
     /// `memtableStart`: The first position whose block is not in the data file yet.
-    func has(_ block: borrowing StoredBlock, memtableStart: UInt64) -> Bool {
+    func isInMemory(_ block: borrowing StoredBlock, memtableStart: UInt64) -> Bool {
         guard let first = try? block.position() else { return false }
         return first <= last || first >= memtableStart
     }
@@ -372,7 +374,7 @@ package struct LoadedBlocks: Sendable {
 extension StoreView {
     /// The position of the queue's first block that is only in the memtable; `UInt64.max` if there is none.
     func firstInMemtable(_ queue: UInt32) -> UInt64 {
-        let first = memtable[.queue(queue)]?.added.first
+        let first = memtable[.queue(queue)]?.appended.first
         return first.flatMap { try? Key.number(from: $0.key.span) } ?? .max
     }
 }
@@ -382,32 +384,32 @@ extension ReplayStore {
     private static let shortEntriesMax = 1024
 
     /// Reads entries from the head of a queue, and stops at the first damaged block instead of skipping it.
-    func readOnce(_ region: RegionID, entriesMax: Int, bytesMax: Int) async throws(HoldfastError) -> Head {
+    func readUntilDamage(_ region: RegionID, entriesMax: Int, bytesMax: Int) async throws(HoldfastError) -> Head {
         let codec = codec
         guard entriesMax <= Self.shortEntriesMax else {
             return try await read { (view) throws(HoldfastError) in
                 try view.head(of: region, entriesMax: entriesMax, bytesMax: bytesMax, codec)
             }
         }
-        if let head = try readLoaded(region, entriesMax: entriesMax, bytesMax: bytesMax) { return head }
+        if let head = try readPrefetched(region, entriesMax: entriesMax, bytesMax: bytesMax) { return head }
         let isFirst = prefetched.withLock { $0[region] == nil }
         let (head, loaded) = try await read { (view) throws(HoldfastError) in
             let head = try view.head(of: region, entriesMax: entriesMax, bytesMax: bytesMax, codec)
-            return (head, LoadedBlocks(view, head.queue, behind: head.entries.lastPosition, isFirst: isFirst))
+            return (head, PrefetchedBlocks(view, head.queue, behind: head.entries.lastPosition, isFirst: isFirst))
         }
         self.prefetched.withLock { $0[region] = loaded }
         return head
     }
 
     /// Reads the head of a queue on the calling thread; nil unless all the required blocks are in memory.
-    func readLoaded(
+    func readPrefetched(
         _ region: RegionID,
         entriesMax: Int,
         bytesMax: Int,
         at nanoseconds: UInt64 = System.monotonicNanoseconds
     ) throws(HoldfastError) -> Head? {
         guard let loaded = prefetched.withLock({ $0[region] }), loaded.isValid(at: nanoseconds) else { return nil }
-        let head = try readHere { (view) throws(HoldfastError) in
+        let head = try readInline { (view) throws(HoldfastError) in
             try view.head(of: region, entriesMax: entriesMax, bytesMax: bytesMax, codec, loaded: loaded)
         }
         return head.isLoaded ? head : nil

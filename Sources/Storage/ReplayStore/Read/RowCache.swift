@@ -49,7 +49,7 @@ package struct RowCache: Sendable {
         excerpt.unchanged = []
         // A full cache starts again with this excerpt, which is the one that the next read of a scan overlaps.
         if bytes > RowExcerpt.bytesMax { self = RowCache() }
-        for part in excerpt.parts { keep(part) }
+        for part in excerpt.parts { insert(part) }
         return excerpt
     }
 
@@ -72,7 +72,7 @@ package struct RowCache: Sendable {
     }
 
     /// Replaces the cached rows in the span of `part` with its rows.
-    private mutating func keep(_ part: RowExcerpt.Part) {
+    private mutating func insert(_ part: RowExcerpt.Part) {
         let source = Source(part.range)
         var all = rows.removeValue(forKey: source) ?? []
         let (first, last) = (part.rows.first?.key ?? [], part.rows.last?.key ?? [])
@@ -87,7 +87,7 @@ package struct RowCache: Sendable {
 
 extension RowExcerpt {
     /// Removes the rows of each run that is unchanged, and lists those runs in ``unchanged``.
-    mutating func omit(_ runs: [Run]) {
+    mutating func omitUnchanged(_ runs: [Run]) {
         for (range, indices) in Dictionary(grouping: runs.indices, by: { runs[$0].range })
         where parts.indices.contains(range) {
             let byKey = Dictionary(indices.map { (runs[$0].firstKey, $0) }) { first, _ in first }

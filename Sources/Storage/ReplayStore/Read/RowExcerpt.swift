@@ -116,7 +116,7 @@ extension StoreView {
             }
             excerpt.parts.append(part)
         }
-        excerpt.omit(request.cached)
+        excerpt.omitUnchanged(request.cached)
         return excerpt
     }
 }

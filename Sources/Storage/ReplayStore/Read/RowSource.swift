@@ -51,7 +51,7 @@ struct RowSource {
     /// Returns the pair with the greatest key that is at most `key`; nil if there is none.
     func pair(upTo key: [UInt8], in table: Table) throws(HoldfastError) -> (key: [UInt8], value: [UInt8])? {
         let changes = memtable[table]
-        if let pair = changes?.added.last(upTo: key), let value = pair.value { return (pair.key, value) }
+        if let pair = changes?.appended.last(upTo: key), let value = pair.value { return (pair.key, value) }
         var found: (key: [UInt8], value: [UInt8])?
         if changes?.isCleared != true {
             found = try stored.neighbours(of: key, in: table).first { !key.precedes($0.key) }
@@ -82,15 +82,15 @@ struct RowSource {
         if !changes.isCleared {
             // `changes.front` lists the keys that were deleted from the front of the data file's table. If they all
             // precede `start`, scan from `start`; otherwise scan from the first pair after them.
-            let isFurther = changes.front.last.map { $0.precedes(start) } ?? true
-            let (start, front) = isFurther ? (start, []) : ([], changes.front)
+            let isFurther = changes.deletedFromFront.last.map { $0.precedes(start) } ?? true
+            let (start, front) = isFurther ? (start, []) : ([], changes.deletedFromFront)
             try stored.scan(table, from: start, behind: front, readsValues: readsValues) {
                 (key, value) throws(HoldfastError) in
-                try merge.take(key, value, body)
+                try merge.merge(key: key, value: value, body)
             }
         }
         try merge.finish(body)
-        try merge.giveOut(changes.added, from: start, body)
+        try merge.emit(changes.appended, from: start, body)
     }
 
     /// Returns the number of pairs in a table: the count that the data file records, adjusted for the memtable's
@@ -98,10 +98,10 @@ struct RowSource {
     func count(_ table: Table) throws(HoldfastError) -> Int {
         guard let changes = memtable[table] else { return try stored.count(table) }
         var count = changes.isCleared ? 0 : try stored.count(table)
-        count -= changes.front.count
-        for _ in changes.added { count += 1 }
+        count -= changes.deletedFromFront.count
+        for _ in changes.appended { count += 1 }
         for pair in changes.rows {
-            let isStored = !changes.isCleared && !pair.isNew && !changes.isAtFront(pair.key)
+            let isStored = !changes.isCleared && !pair.isNew && !changes.isDeletedFromFront(pair.key)
             if isStored, try stored.value(of: pair.key, in: table) != nil { count -= 1 }
             if pair.value != nil { count += 1 }
         }
@@ -114,41 +114,45 @@ private struct Merge {
     typealias Body = (_ key: [UInt8], _ value: Span<UInt8>) throws(HoldfastError) -> Bool
 
     private let rows: SortedRows
-    private var place: SortedRows.Place
+    private var place: SortedRows.Location
     /// Whether the scan continues; false once the caller's `body` has returned false.
-    private var goesOn = true
+    private var shouldContinue = true
 
     init(_ rows: SortedRows, from start: [UInt8]) {
         self.rows = rows
-        place = rows.place(from: start)
+        place = rows.lowerBound(of: start)
     }
 
     /// Passes to `body` the memtable's pairs that sort before the data file's pair with `key`, and then that pair,
     /// unless the memtable replaces or deletes it.
-    mutating func take(_ key: [UInt8], _ value: Span<UInt8>, _ body: Body) throws(HoldfastError) -> Bool {
-        while goesOn, let pair = rows[place], pair.key.precedes(key) { try giveOut(pair, body) }
-        guard goesOn else { return false }
-        if let pair = rows[place], pair.key == key { try giveOut(pair, body) } else { goesOn = try body(key, value) }
-        return goesOn
+    mutating func merge(key: [UInt8], value: Span<UInt8>, _ body: Body) throws(HoldfastError) -> Bool {
+        while shouldContinue, let pair = rows[place], pair.key.precedes(key) { try emit(pair, body) }
+        guard shouldContinue else { return false }
+        if let pair = rows[place], pair.key == key {
+            try emit(pair, body)
+        } else {
+            shouldContinue = try body(key, value)
+        }
+        return shouldContinue
     }
 
     /// Passes to `body` the memtable's remaining pairs, which sort after every pair of the data file.
     mutating func finish(_ body: Body) throws(HoldfastError) {
-        while goesOn, let pair = rows[place] { try giveOut(pair, body) }
+        while shouldContinue, let pair = rows[place] { try emit(pair, body) }
     }
 
     /// Passes to `body` the pairs that the memtable has appended at the end of the table, from `start` on.
-    mutating func giveOut(_ added: SortedRows, from start: [UInt8], _ body: Body) throws(HoldfastError) {
-        var place = added.place(from: start)
-        while goesOn, let pair = added[place], let value = pair.value {
-            goesOn = try body(pair.key, value.span)
+    mutating func emit(_ added: SortedRows, from start: [UInt8], _ body: Body) throws(HoldfastError) {
+        var place = added.lowerBound(of: start)
+        while shouldContinue, let pair = added[place], let value = pair.value {
+            shouldContinue = try body(pair.key, value.span)
             place = added.next(place)
         }
     }
 
-    private mutating func giveOut(_ pair: SortedRows.Pair, _ body: Body) throws(HoldfastError) {
+    private mutating func emit(_ pair: SortedRows.Pair, _ body: Body) throws(HoldfastError) {
         place = rows.next(place)
-        if let value = pair.value { goesOn = try body(pair.key, value.span) }
+        if let value = pair.value { shouldContinue = try body(pair.key, value.span) }
     }
 }
 

@@ -36,10 +36,10 @@ package final class SentPositions: Sendable {
     }
 
     /// A position beyond which no move has copied an entry of the queue since the opening.
-    package func moved(from queue: UInt32) -> UInt64 { state.withLock { $0.moved[queue] ?? 0 } }
+    package func highestMoved(from queue: UInt32) -> UInt64 { state.withLock { $0.moved[queue] ?? 0 } }
 
     /// A position beyond which no read that began before this call has returned an entry of the queue.
-    package func through(of queue: UInt32) async -> UInt64 {
+    package func highestSent(of queue: UInt32) async -> UInt64 {
         for _ in 0..<100 {
             if let last = state.withLock({ $0.runningReads == 0 ? $0.read[queue] ?? 0 : nil }) {
                 return max(last, ends[queue] ?? 0)

@@ -97,7 +97,7 @@ package final class StoreReader {
                     isLocked: isLocked,
                     clock: clock
                 )
-            case .transaction: return try openTransactions(path, data, isComplete: isComplete, clock)
+            case .transaction: return try openAsLMDBReader(path, data, isComplete: isComplete, clock)
             }
         } catch {
             throw error.at(path)
@@ -116,7 +116,7 @@ package final class StoreReader {
         }
     }
 
-    private static func openTransactions(
+    private static func openAsLMDBReader(
         _ path: String,
         _ data: PageFile,
         isComplete: Bool,
@@ -124,18 +124,20 @@ package final class StoreReader {
     ) throws(HoldfastError) -> StoreReader {
         try DataFile.checkLibrary()
         try StoreDirectory.checkNotOpenHere(path)
-        try checkOneName(path)
+        try checkNoWriterThroughLink(path)
         do throws(SystemError) {
             try StoreDirectory.makeLockFile(path + "/lock.mdb", beside: path + "/" + DataFile.name)
         } catch {
-            return try openAlone(path, data, isComplete: isComplete, since: error)
+            return try openExcludingWriters(path, data, isComplete: isComplete, since: error)
         }
         let place = try engine { () throws(LMDBError) in
             try ReaderSlot(path, readersMax: StoreLimits.readerPlaces)
         }
         let end = clock() + readMilliseconds
         let isLate = { clock() >= end }
-        let (meta, memtable) = try newest(data, isComplete: isComplete, isLate: isLate) { place.hold($0.transaction) }
+        let (meta, memtable) = try newestCommit(data, isComplete: isComplete, isLate: isLate) {
+            place.hold($0.transaction)
+        }
         // Check every page, because a damaged page can hide rows, and a copy would lack them without any sign.
         try DataFile.verify(data, meta, .trees)
         return try StoreReader(path, .commit(data, meta, memtable, place), nil, isComplete: isComplete)
@@ -145,7 +147,7 @@ package final class StoreReader {
     ///
     /// `isLate` says whether to stop retrying against a writer that commits too fast. `hold` is called with each commit
     /// before any of it is read, so that the caller can pin it.
-    private static func newest(
+    private static func newestCommit(
         _ data: PageFile,
         isComplete: Bool,
         isLocked: Bool = false,
@@ -188,7 +190,7 @@ package final class StoreReader {
     ///
     /// That writer checks for readers in its own directory's `lock.mdb`, so it would overwrite pages that this reader
     /// has pinned.
-    private static func checkOneName(_ path: String) throws(HoldfastError) {
+    private static func checkNoWriterThroughLink(_ path: String) throws(HoldfastError) {
         let data = path + "/" + DataFile.name
         guard !FileSystem.isLink(data) else { throw .symbolicLink(data) }
         // A locked data file in an unlocked directory indicates a writer elsewhere. Check twice, because a writer in
@@ -210,7 +212,7 @@ package final class StoreReader {
     }
 
     /// Opens the store for a process that cannot write to `lock.mdb`, and keeps writers out in the meantime.
-    private static func openAlone(
+    private static func openExcludingWriters(
         _ path: String,
         _ data: PageFile,
         isComplete: Bool,
@@ -248,7 +250,7 @@ package final class StoreReader {
             case .commit(let file, let meta, let memtable, _):
                 let snapshot = try pages { () throws(PageError) in try PageSnapshot(file, meta) }
                 return try body(try StoreView.open(snapshot, with: memtable, isComplete: isComplete))
-            case .pages(let file): return try withSnapshot(try current(file), body)
+            case .pages(let file): return try withSnapshot(try currentFile(replacing: file), body)
             case .remote(let store): return try store.withSnapshot(body)
             }
         } catch {
@@ -257,7 +259,7 @@ package final class StoreReader {
     }
 
     /// Returns the compact copy that has replaced `old`, since later commits go there; `old` itself if there is none.
-    private func current(_ old: PageFile) throws(HoldfastError) -> PageFile {
+    private func currentFile(replacing old: PageFile) throws(HoldfastError) -> PageFile {
         let data = path + "/" + file
         guard let storeID, let identity = try? old.file.identity(), FileSystem.hasLeft(data, identity),
             FileSystem.exists(data)
@@ -280,7 +282,12 @@ package final class StoreReader {
         let isLate = { clock() >= end }
         var readBytes = StoreView.readBytesMax
         while true {
-            let (meta, memtable) = try Self.newest(file, isComplete: isComplete, isLocked: isLocked, isLate: isLate)
+            let (meta, memtable) = try Self.newestCommit(
+                file,
+                isComplete: isComplete,
+                isLocked: isLocked,
+                isLate: isLate
+            )
             let result = Result { () throws(HoldfastError) in
                 let snapshot = try pages { () throws(PageError) in try PageSnapshot(file, meta) }
                 return try body(

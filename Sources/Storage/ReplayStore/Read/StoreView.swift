@@ -182,7 +182,7 @@ package struct StoreView: RowReader, ~Copyable {
     /// A region's row; nil when it is not part of the deployment.
     package func regionRow(_ region: RegionID) throws(HoldfastError) -> RegionRow? {
         guard let fields = try row(Key.region(region), in: .regions) else {
-            try verifyUnknown(region)
+            try verifyNotConfigured(region)
             return nil
         }
         return try format("The row of region '\(region)'") { () throws(FormatError) in

@@ -36,7 +36,7 @@ final class TransactionRows {
     ///
     /// - Throws: `MDB_CORRUPTED` if the pair's value refers to pages of other data, so that it cannot be replaced or
     ///   removed.
-    func hasOwnPair(_ key: [UInt8], in table: Table) throws(LMDBError) -> Bool {
+    func hasVerifiedPair(_ key: [UInt8], in table: Table) throws(LMDBError) -> Bool {
         guard let database = databases[table] else { return false }
         return try lmdb.hasOwnPair(key, in: database)
     }
@@ -130,12 +130,12 @@ extension Transaction {
             var last: [UInt8]?
             if case .seen? = table, let table, !start.isEmpty { try verifyRow(before: start, database, table) }
             var cursor = try cursor(database)
-            var found = try !front.isEmpty ? cursor.pass(front) : start.isEmpty ? cursor.first() : cursor.seek(start)
+            var found = try !front.isEmpty ? cursor.skip(front) : start.isEmpty ? cursor.first() : cursor.seek(start)
             while found {
                 let key = cursor.key.array
                 if let table, table.hasRows {
                     guard last.map({ $0.precedes(key) }) ?? true else {
-                        throw HoldfastError.unordered(table)
+                        throw HoldfastError.keysOutOfOrder(in: table)
                     }
                     last = key
                 }
@@ -163,7 +163,7 @@ extension Transaction {
     func verifyPair(behind front: [[UInt8]], in database: Database) throws(LMDBError) {
         let pageSize = try pageSize()
         var cursor = try cursor(database)
-        let isThere = try front.isEmpty ? cursor.first() : cursor.pass(front)
+        let isThere = try front.isEmpty ? cursor.first() : cursor.skip(front)
         if isThere { try cursor.verifyPages(pageSize: pageSize) }
     }
 
@@ -200,7 +200,7 @@ extension Transaction {
 extension Cursor {
     /// Moves the cursor past the database's first pairs, whose keys `front` lists; returns false if no pair follows
     /// them.
-    fileprivate mutating func pass(_ front: [[UInt8]]) throws(LMDBError) -> Bool {
+    fileprivate mutating func skip(_ front: [[UInt8]]) throws(LMDBError) -> Bool {
         if let last = front.last, try seek(last), key.array == last {
             // With damaged keys, the search can land on a different pair with the same key, so check its predecessor
             // too.
@@ -214,8 +214,7 @@ extension Cursor {
 }
 
 extension HoldfastError {
-    /// The error for a table whose keys are out of order.
-    static func unordered(_ table: Table) -> Self {
+    static func keysOutOfOrder(in table: Table) -> Self {
         HoldfastError(
             code: .damaged,
             message:

@@ -52,7 +52,7 @@ package struct WriteAge: Sendable {
     func mayPredate(_ time: Timestamp) -> Bool { accepted.earliest <= time }
 
     /// The same evidence as another store sees it, given that it comes from `store`.
-    package func leaving(_ store: StoreID) -> Self {
+    package func exported(from store: StoreID) -> Self {
         var age = self
         age.accepted = (.earliest, .latest)
         age.present = nil
@@ -109,7 +109,7 @@ package struct WriteAge: Sendable {
     }
 
     /// Raises each piece of evidence to that of `other`; returns false if the two have different kinds of evidence.
-    mutating func absorb(_ other: Self) -> Bool {
+    mutating func mergeEvidence(_ other: Self) -> Bool {
         guard identity?.origin == other.identity?.origin, identity?.incarnation == other.identity?.incarnation,
             place?.store == other.place?.store, place?.queue == other.place?.queue,
             place?.isFirst == other.place?.isFirst, present?.queue == other.present?.queue,

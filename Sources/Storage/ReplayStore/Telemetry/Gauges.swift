@@ -86,6 +86,6 @@ package struct QueueGauges: Sendable {
         for name in MetricName.allCases {
             if let value = name.value(of: queue, now: now) { name.gauge(queue.region).record(value.number) }
         }
-        MetricName.queueGrowth.gauge(queue.region).record(growth.withLock { $0.note(queue, now: now) })
+        MetricName.queueGrowth.gauge(queue.region).record(growth.withLock { $0.record(queue, now: now) })
     }
 }

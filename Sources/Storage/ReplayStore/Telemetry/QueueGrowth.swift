@@ -16,7 +16,7 @@ package struct QueueGrowth: Sendable {
     /// Records the length of a queue.
     ///
     /// - Returns: The increase in entries over the last minute, or since the first call; 0 if the queue has not grown.
-    package mutating func note(_ queue: QueueStatistics, now: Timestamp) -> UInt64 {
+    package mutating func record(_ queue: QueueStatistics, now: Timestamp) -> UInt64 {
         var found = known[queue.region] ?? Known(queue: queue.queue)
         // A region that was removed and added again has a new queue.
         if found.queue != queue.queue { found = Known(queue: queue.queue) }

@@ -6,7 +6,7 @@ extension Logger {
     /// Logs the positions that were found damaged or missing, one line for each range.
     ///
     /// Call it only after the commit: if the transaction fails, the next one finds the same damage again.
-    func lost(_ ranges: [StoreMetrics.Tally.Lost], of region: RegionID) {
+    func logLost(_ ranges: [StoreMetrics.Tally.Lost], of region: RegionID) {
         for lost in ranges {
             error(
                 "Entries of a queue are damaged or missing, and are skipped",
@@ -24,7 +24,7 @@ extension Logger {
     ///
     /// Such an append is either a late retry or contains new writes with reused identities, which the region will never
     /// receive.
-    func departed(_ identities: [WriteIdentity], of region: RegionID) {
+    func logDepartedDuplicates(_ identities: [WriteIdentity], of region: RegionID) {
         for identity in identities {
             warning(
                 """

@@ -115,7 +115,7 @@ struct StoreMetrics: Sendable {
     ///
     /// `nanoseconds`: The duration of the whole transaction.
     /// `syncNanoseconds`: The part of that duration that was spent on the commit, including its sync.
-    func committed(calls count: Int, nanoseconds: UInt64, syncNanoseconds: UInt64) {
+    func recordCommit(calls count: Int, nanoseconds: UInt64, syncNanoseconds: UInt64) {
         commits.increment()
         calls.record(count)
         transactionDuration.recordNanoseconds(Int64(clamping: nanoseconds))
@@ -123,7 +123,7 @@ struct StoreMetrics: Sendable {
     }
 
     /// Counts an append that was refused, for lack of room or because of its content.
-    func refusedCall() { refused.increment() }
+    func countRefusedCall() { refused.increment() }
 }
 
 /// The counters of one queue, created once, since creating a counter takes longer than incrementing it.
@@ -177,16 +177,16 @@ package struct ReplayMetrics: Sendable {
     }
 
     /// Counts the `entries` of a batch that is about to be sent, of which `repeated` have been sent before.
-    package func sending(_ entries: Int, repeated: UInt64) {
+    package func recordSend(_ entries: Int, repeated: UInt64) {
         sent.increment(by: entries)
         if repeated > 0 { redelivered.increment(by: Int64(clamping: repeated)) }
     }
 
     /// Reports how long a successful send took.
-    package func delivered(milliseconds: Int64) { duration.recordMilliseconds(milliseconds) }
+    package func recordDelivery(milliseconds: Int64) { duration.recordMilliseconds(milliseconds) }
 
     /// Counts a failed send.
-    package func failed() { failures.increment() }
+    package func countFailure() { failures.increment() }
 
     /// Reports for how long the region, as the primary, has been unable to confirm writes.
     package func blocked(milliseconds: Int64) { blockedSeconds.record(Double(milliseconds) / 1000) }
@@ -195,7 +195,7 @@ package struct ReplayMetrics: Sendable {
     /// speed.
     ///
     /// `rate`: The rate limit in entries per second; nil for no limit, which is reported as 0.
-    package func pace(rate current: Double?, batch entries: Int, secondsToDrained: Double?) {
+    package func recordPace(rate current: Double?, batch entries: Int, secondsToDrained: Double?) {
         batch.record(entries)
         rate.record(current ?? 0)
         toDrained.record(secondsToDrained ?? -1)

@@ -73,7 +73,7 @@ struct Checkpoint: ~Copyable {
     private mutating func write(_ changes: Memtable.Changes, _ table: Table) throws(LMDBError) {
         let database = try openOrCreateDatabase(table)
         if changes.isCleared { try lmdb.empty(database) }
-        for key in changes.front { try lmdb.deleteFirst(key, in: database) }
+        for key in changes.deletedFromFront { try lmdb.deleteFirst(key, in: database) }
         for pair in changes.rows {
             if let value = pair.value {
                 try lmdb.put(pair.key, value.span, in: database)
@@ -81,7 +81,7 @@ struct Checkpoint: ~Copyable {
                 try lmdb.delete(pair.key, in: database)
             }
         }
-        for pair in changes.added {
+        for pair in changes.appended {
             guard let value = pair.value, try !append(pair.key, value, to: database) else { continue }
             try lmdb.put(pair.key, value.span, in: database)
         }

@@ -131,7 +131,7 @@ extension ReplayStore {
             let queue = retry.queue
             // The scan found these rows again, but the last transaction did not find them by key: the tree's keys are
             // out of order.
-            if let before, before == (queue, retry.positions) { throw HoldfastError.unordered(.dead(queue)) }
+            if let before, before == (queue, retry.positions) { throw HoldfastError.keysOutOfOrder(in: .dead(queue)) }
             before = (queue, retry.positions)
             let processed = try await transact(needing: retry.need) { (transaction) throws(HoldfastError) in
                 try check(&transaction)

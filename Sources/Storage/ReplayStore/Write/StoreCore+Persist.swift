@@ -242,7 +242,7 @@ extension StoreCore {
     /// the journal is full.
     private func canCheckpointInBackground(_ table: Table, _ changes: Memtable.Changes) -> Bool {
         guard checkpointedRows.databases[table] != nil else { return false }
-        guard let first = changes.added.first else { return true }
+        guard let first = changes.appended.first else { return true }
         do throws(LMDBError) {
             return try checkpointedRows.lastKey(in: table)?.precedes(first.key) ?? true
         } catch {

@@ -195,7 +195,7 @@ extension StoreTransaction {
         )
         // The scan has just found these dead letters. If a search by key does not find one, the tree is out of order.
         guard let processed = try retryDead(region, retry) else {
-            throw HoldfastError.unordered(.dead(queue.row.number))
+            throw HoldfastError.keysOutOfOrder(in: .dead(queue.row.number))
         }
         return processed
     }

@@ -210,12 +210,12 @@ extension StoreTransaction {
         for (region, need, entries) in needs where need > 0 {
             let own = uses[region] ?? 0
             let wanted = own &+ need
-            let allowed = shares.allowed(region, uses)
+            let allowed = shares.allowance(of: region, usage: uses)
             uses[region] = min(wanted, allowed)
             guard wanted > allowed else { continue }
             guard core.queues[region].map({ dropsOldest($0) }) == true, need <= allowed else {
                 // The most that this region could use: the total limit less the shares reserved for other regions.
-                let most = shares.allowed(region, [:])
+                let most = shares.allowance(of: region, usage: [:])
                 let unit = kind == .totalBytes ? "bytes" : "entries"
                 let otherwise = "Wait until the regions have received their queues, or raise the total limit."
                 let advice = Self.neverFitsAdvice(limit: most, entries: entries, "the total or the region's share")

@@ -186,7 +186,7 @@ extension StoreTransaction {
         guard !missing.isEmpty else { return }
         let gaps = QueueGaps(
             row: queue.row,
-            noted: try notedGaps(of: queue.region, queue: queue.row.number).map(\.range)
+            noted: try recordedGaps(of: queue.region, queue: queue.row.number).map(\.range)
         )
         if missing.contains(where: { !gaps.missing(in: $0...$0).isEmpty }) {
             try requireIntactHead(nil, at: nil, of: queue)

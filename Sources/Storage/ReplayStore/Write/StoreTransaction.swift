@@ -111,7 +111,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
     private func hasPair(_ key: [UInt8], in table: Table) throws(HoldfastError) -> Bool {
         if let pair = core.memtable[table]?.pair(key) { return pair.value != nil }
         do throws(LMDBError) {
-            return try core.checkpointedRows.hasOwnPair(key, in: table)
+            return try core.checkpointedRows.hasVerifiedPair(key, in: table)
         } catch {
             throw abort(with: error)
         }
@@ -185,7 +185,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
     mutating func deleteBlockWithDamagedKey(_ position: UInt64, of queue: UInt32) throws(HoldfastError) {
         let (key, table) = (Key.number(position), Table.queue(queue))
         try verifyPages()
-        guard core.memtable.deletesByPlace(key, in: table) else {
+        guard core.memtable.deletesInPhysicalOrder(key, in: table) else {
             let error = HoldfastError(
                 code: .damaged,
                 message:
@@ -196,7 +196,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
             throw abort(with: error)
         }
         do throws(LMDBError) {
-            try core.checkpointedRows.verifyPair(behind: core.memtable[table]?.front ?? [], in: table)
+            try core.checkpointedRows.verifyPair(behind: core.memtable[table]?.deletedFromFront ?? [], in: table)
         } catch {
             throw blockRemovalError(abort(with: error), at: position, in: table)
         }

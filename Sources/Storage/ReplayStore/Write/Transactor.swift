@@ -231,7 +231,7 @@ final class Transactor: @unchecked Sendable {
             // eighth. Only a commit that is far too slow for a caller's thread moves the next one off it at once.
             let usual = baselineCommitNanoseconds ?? nanoseconds
             baselineCommitNanoseconds = min(nanoseconds, max(usual + usual / 8, nanoseconds / 256))
-            metrics.committed(
+            metrics.recordCommit(
                 calls: work.controls.count + work.appends.count,
                 nanoseconds: System.monotonicNanoseconds - started,
                 syncNanoseconds: nanoseconds
@@ -310,15 +310,15 @@ final class Transactor: @unchecked Sendable {
         for queue in queues {
             let tally = queue.tally
             queue.counters.add(tally)
-            if !tally.lost.isEmpty { core.options.logger.lost(tally.lost, of: queue.region) }
-            if !tally.departed.isEmpty { core.options.logger.departed(tally.departed, of: queue.region) }
+            if !tally.lost.isEmpty { core.options.logger.logLost(tally.lost, of: queue.region) }
+            if !tally.departed.isEmpty { core.options.logger.logDepartedDuplicates(tally.departed, of: queue.region) }
         }
         groupCommit.signal.notifyChanged(queues)
         for (control, refusal) in zip(work.controls, results.refusals) { control.complete(refusal) }
         // Loop by index, since an iterator would copy each outcome.
         for index in results.outcomes.indices {
             guard case .refused(let error) = results.outcomes[index] else { continue }
-            if !work.appends.calls[index].waitsForCapacity || !error.isTemporarilyFull { metrics.refusedCall() }
+            if !work.appends.calls[index].waitsForCapacity || !error.isTemporarilyFull { metrics.countRefusedCall() }
         }
         if work.appends.count == 1 {
             work.appends.waiting[0].wake(with: GroupCommit.Completion(outcome: results.outcomes[0]))

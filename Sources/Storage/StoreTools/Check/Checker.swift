@@ -292,7 +292,7 @@ struct Checker {
         try view.read(table) { (key, value) throws(FormatError) in
             dead += 1
             let (position, _) = try DeadRow.read(key, value, in: table)
-            if position >= row.headPosition, !gaps.areNoted(position...position) {
+            if position >= row.headPosition, !gaps.areRecorded(position...position) {
                 note("dead", table, "The dead letter at \(position) is also queued.", region: region)
             }
         } refuse: { _, error in

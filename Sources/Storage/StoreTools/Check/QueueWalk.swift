@@ -67,7 +67,7 @@ struct QueueWalk {
 
     private mutating func noteMissing(_ first: UInt64, _ last: UInt64) {
         isDamaged = true
-        for range in gaps.unnoted(in: first...last) {
+        for range in gaps.unrecorded(in: first...last) {
             let (first, last) = (range.lowerBound, range.upperBound)
             note("missing", "Positions \(first) to \(last) are missing.", first, last)
         }
@@ -110,7 +110,7 @@ struct QueueWalk {
     }
 
     /// Whether the table `lost` lists every position from `first` to `last`.
-    private func areNoted(_ first: UInt64, _ last: UInt64) -> Bool { gaps.areNoted(first...last) }
+    private func areNoted(_ first: UInt64, _ last: UInt64) -> Bool { gaps.areRecorded(first...last) }
 
     private mutating func checkPlace(_ header: BlockHeader, decodes: Bool) {
         let position = header.firstPosition

@@ -105,6 +105,6 @@ extension DumpHeader.Region {
     /// Whether the dead letter with this key had already left the queue when the header was read.
     fileprivate func hadLeft(_ key: [UInt8]) -> Bool {
         guard let position = try? Key.number(from: key.span) else { return false }
-        return position < head || gaps?.areNoted(position...position) == true
+        return position < head || gaps?.areRecorded(position...position) == true
     }
 }

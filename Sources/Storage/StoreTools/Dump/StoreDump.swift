@@ -70,7 +70,7 @@ extension StoreReader {
                         head: row.headPosition,
                         through: row.nextPosition - 1,
                         anchors: try view.anchors(region, row, codec),
-                        beyond: try view.blockBeyond(row),
+                        beyond: try view.firstBlockBeyondTail(of: row),
                         gaps: try view.gaps(of: region, queue: row.number)
                     )
                 )
@@ -88,7 +88,7 @@ extension StoreView {
         _ codec: FrameCodec
     ) throws(HoldfastError) -> [UInt64: Hash128] {
         var anchors: [UInt64: Hash128] = [:]
-        let noted = try notedGaps(of: region, queue: row.number)
+        let noted = try recordedGaps(of: region, queue: row.number)
         let gaps = QueueGaps(row: row, noted: noted.map(\.range))
         if let first = try firstAnchor(row, from: 0, codec) {
             // Record the digest only if this block really starts the queue, that is, if the table `lost` accounts for

@@ -27,7 +27,7 @@ struct PositionSet {
     func union(_ other: Self) -> Self { Self(ranges + other.ranges) }
 
     func subtracting(_ other: Self) -> Self {
-        Self(ranges.flatMap(QueueGaps(row: nil, noted: other.ranges).unnoted))
+        Self(ranges.flatMap(QueueGaps(row: nil, noted: other.ranges).unrecorded))
     }
 }
 

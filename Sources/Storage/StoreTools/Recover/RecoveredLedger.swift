@@ -81,7 +81,7 @@ struct RecoveredLedger {
         let removed = QueueGaps(row: nil, noted: positions.ranges)
         for (range, row) in rows where row.reason == .parked && positions.overlaps(range) {
             rows[range] = nil
-            for rest in removed.unnoted(in: range) { addParked(rest, anchor: row.anchor) }
+            for rest in removed.unrecorded(in: range) { addParked(rest, anchor: row.anchor) }
         }
     }
 
