@@ -132,7 +132,7 @@ MUTANTS = [
     (
         "a copy is not compared before it takes the store's place",
         "Sources/Storage/StoreTools/Copy/StoreCompact.swift",
-        "try verify(destination, file, superblock, carried)",
+        "try verifyCopy(at: destination, file: file, superblock: superblock, checksums: checksums)",
         "if !ON { @ }",
         "MistakeTests|CarriedTests",
     ),

@@ -34,7 +34,7 @@ struct DataFileSwap {
         // Retiring the journal takes two commits, and a full disk can leave the second one pending.
         guard !core.hasUncheckpointedChanges else { return false }
         let pages = try core.checkpointedRows.pageBytes()
-        let isReplaced = Result { () throws(HoldfastError) in try replace(liveBytes: Int64(pages.live)) }
+        let isReplaced = Result { () throws(HoldfastError) in try copyAndSwap(liveBytes: Int64(pages.live)) }
         if case .failure(let error) = isReplaced, error.code == .poisoned { throw error }
         try? FileSystem.remove(copyPath)
         core.space.replenish()
@@ -70,7 +70,7 @@ struct DataFileSwap {
         )
     }
 
-    private func replace(liveBytes: Int64) throws(HoldfastError) -> Bool {
+    private func copyAndSwap(liveBytes: Int64) throws(HoldfastError) -> Bool {
         let copy = try system { () throws(SystemError) in
             try core.space.makeFileForCopy(copyPath, bytes: liveBytes + Self.marginBytes)
         }
@@ -105,7 +105,7 @@ struct DataFileSwap {
             throw store.groupCommit.poison(HoldfastError(error), store.options.logger)
         }
         FaultPoint.reach(.swapSync)
-        release(core.space.switchDataFile(to: copy))
+        closeOldFile(core.space.switchDataFile(to: copy))
         return true
     }
 
@@ -121,7 +121,7 @@ struct DataFileSwap {
     /// Closes the old file, which frees its space.
     ///
     /// That is slow for a large file, so calls wait for it only if the next transaction may need the space.
-    private func release(_ old: consuming File) {
+    private func closeOldFile(_ old: consuming File) {
         let hasRoom = core.space.bytesForCopy > 2 * StoreLimits.fanOutBytesMax
         guard hasRoom, !store.groupCommit.hasRunOutOfSpace.withLock({ $0 }) else { return }
         let kept = Lock<File?>(old)

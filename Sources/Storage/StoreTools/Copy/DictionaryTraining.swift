@@ -34,7 +34,7 @@ enum DictionaryTraining {
         for row in rows {
             var part: [FrameContent.Entry] = []
             try view.forEachBlock(of: row.number) { (block) throws(HoldfastError) in
-                let held = try StoreRewrite.verified(.queue(row.number)) { () throws(FormatError) in
+                let held = try StoreRewrite.decodeOrAbort(in: .queue(row.number)) { () throws(FormatError) in
                     try block.verified().entries(codec)
                 }
                 done += UInt64(held.count)

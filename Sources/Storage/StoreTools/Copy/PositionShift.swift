@@ -34,7 +34,7 @@ struct PositionShift: Sendable {
         -> (key: [UInt8], value: [UInt8])?
     {
         guard !offsets.isEmpty else { return nil }
-        return try StoreRewrite.verified(table) { () throws(FormatError) in
+        return try StoreRewrite.decodeOrAbort(in: table) { () throws(FormatError) in
             guard let newKey = try applied(toKey: key, in: table) else { return nil }
             return (newKey, Row.seal(try Row.open(value, key: key, in: table), key: newKey, in: table))
         }

@@ -30,7 +30,8 @@ package struct Restoration: Sendable, Hashable {
     package init(_ identity: StoreID, epochSeen: UInt64?) { (self.identity, self.epochSeen) = (identity, epochSeen) }
 
     /// The failover state of the new store, given that of the source.
-    private func restored(_ source: FailoverMachine.Snapshot) throws(HoldfastError) -> FailoverMachine.Snapshot {
+    private func failoverState(from source: FailoverMachine.Snapshot) throws(HoldfastError) -> FailoverMachine.Snapshot
+    {
         guard let epochSeen else { return source }
         let highest = max(epochSeen, source.epoch)
         guard highest < .max else {
@@ -50,17 +51,17 @@ package struct Restoration: Sendable, Hashable {
         let now = max(source.time, Timestamp(milliseconds: System.wallMilliseconds))
         var record = RestoreRecord(of: view.superblock, source, nextEvent: try view.historyState().next, at: now)
         (record.epoch, record.isMigration, record.isReplicated) = (
-            try restored(source).epoch, !mayLackWrites, log != nil
+            try failoverState(from: source).epoch, !mayLackWrites, log != nil
         )
         kept.add(record)
         if mayLackWrites { kept.markedByMove = [] }
     }
 
-    func change(_ superblock: inout Superblock, of view: borrowing StoreView) throws(HoldfastError) {
+    func updateSuperblock(_ superblock: inout Superblock, of view: borrowing StoreView) throws(HoldfastError) {
         (superblock.store, superblock.backedUp) = (identity, nil)
         // The index belongs to the source's log.
         superblock.processedIndex = 0
-        if let source = try view.deployment() { superblock.setFeatures(for: try restored(source).leases) }
+        if let source = try view.deployment() { superblock.setFeatures(for: try failoverState(from: source).leases) }
         if positionGap != nil { superblock.incompatibleFeatures |= Superblock.startPositionFeature }
         if let log {
             superblock.mode = .replicated(cluster: log.cluster)
@@ -79,7 +80,7 @@ package struct Restoration: Sendable, Hashable {
         var rows: [(table: Table, key: [UInt8], fields: [UInt8])] = []
         if let log { rows.append((.raft, RaftRows.appliedKey, log.applied.encoded())) }
         guard let source = try view.deployment() else { return rows }
-        let machine = try restored(source)
+        let machine = try failoverState(from: source)
         rows += MachineRows.rows(machine, over: source).map { (.controller, $0.key, $0.fields) }
         if machine.leases != source.leases {
             let fields = ControllerRows.leases(machine.configuration.leaseMilliseconds, machine.leases)
@@ -89,7 +90,7 @@ package struct Restoration: Sendable, Hashable {
             // A write-ahead log that names another store is reset, which finds the databases that need a resync. Only a
             // complete log may continue in the new store. A rollback keeps the identity, so its log names no store.
             if let fields = try view.row(WALState.key, in: .controller) {
-                var wal = try StoreRewrite.verified(.controller) { () throws(FormatError) in
+                var wal = try StoreRewrite.decodeOrAbort(in: .controller) { () throws(FormatError) in
                     try WALState(decoding: fields.span)
                 }
                 if !mayLackWrites, wal.store == original { wal.store = identity }

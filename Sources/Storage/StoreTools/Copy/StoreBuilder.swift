@@ -41,7 +41,11 @@ package final class StoreBuilder {
         let isNew = file == DataFile.name
         do throws(HoldfastError) {
             destination = isNew ? try StoreDestination(path) : nil
-            if let destination { try destination.makeData() } else { try StoreDestination.makeFile(path + "/" + file) }
+            if let destination {
+                try destination.createDataFile()
+            } else {
+                try StoreDestination.makeFile(path + "/" + file)
+            }
             environment = try engine { () throws(LMDBError) in
                 try Environment(
                     path: isNew ? path : path + "/" + file,
@@ -53,7 +57,7 @@ package final class StoreBuilder {
                 )
             }
         } catch {
-            throw Self.explained(error, path)
+            throw Self.explainingDiskFull(error, at: path)
         }
         try put([1], key: Key.text(Superblock.Name.incomplete.rawValue), in: .superblock)
         try flush()
@@ -84,7 +88,7 @@ package final class StoreBuilder {
     }
 
     /// Creates a table, which can stay empty.
-    package func make(_ table: Table) throws(HoldfastError) {
+    package func createTable(_ table: Table) throws(HoldfastError) {
         try transact { (transaction) throws(LMDBError) in _ = try self.database(table, transaction) }
     }
 
@@ -140,11 +144,11 @@ package final class StoreBuilder {
             try body(&transaction)
             try transaction.commit()
         } catch {
-            throw Self.explained(HoldfastError(error), path)
+            throw Self.explainingDiskFull(HoldfastError(error), at: path)
         }
     }
 
-    private static func explained(_ error: HoldfastError, _ path: String) -> HoldfastError {
+    private static func explainingDiskFull(_ error: HoldfastError, at path: String) -> HoldfastError {
         error.at(path).rewordingDiskFull(
             in: path,
             "The new store does not fit. The incomplete store has been removed. Free space, or "
@@ -157,7 +161,7 @@ package final class StoreBuilder {
     /// On return, the contents are durable, and can be verified before ``complete()``.
     package func finish(_ superblock: Superblock, _ kept: RetainedChanges) throws(HoldfastError) {
         for table in [Table.superblock, .regions, .controller, .history, .lost, .dictionaries, .raft] {
-            try make(table)
+            try createTable(table)
         }
         var superblock = superblock
         superblock.isIncomplete = false
@@ -192,14 +196,14 @@ package final class StoreBuilder {
         try system { () throws(SystemError) in try FileSystem.syncDirectory(self.path) }
         try system { () throws(SystemError) in try FileSystem.syncName(of: self.path) }
         FaultPoint.reach(.buildNamesSync)
-        try destination?.done()
+        try destination?.release()
     }
 
     private func sync() throws(HoldfastError) {
         do throws(HoldfastError) {
             try syncAll()
         } catch {
-            throw Self.explained(error, path)
+            throw Self.explainingDiskFull(error, at: path)
         }
     }
 

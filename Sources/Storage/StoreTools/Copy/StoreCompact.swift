@@ -46,21 +46,21 @@ package enum StoreCompact {
     ) throws(HoldfastError) -> Report {
         let began = Timestamp(milliseconds: System.wallMilliseconds)
         // A lock would make a service fail to start during the copy, so the source is observed before and after it.
-        let before = rewriting.purpose == .same ? closedState(of: source) : nil
+        let before = rewriting.purpose == .same ? stateIfClosed(of: source) : nil
         let reader = try StoreReader.open(source, by: .transaction)
         do throws(HoldfastError) {
             try StoreDestination.removeUnfinished(destination)
-            return try write(reader, destination, DataFile.name, rewriting) {
+            return try writeCopy(of: reader, to: destination, file: DataFile.name, options: rewriting) {
                 guard rewriting.purpose == .same else { return nil }
-                return before != nil && closedState(of: source) == before ? nil : began
+                return before != nil && stateIfClosed(of: source) == before ? nil : began
             }
         } catch {
-            throw explained(error, destination)
+            throw explainingDiskFull(error, at: destination)
         }
     }
 
     /// The rows that every change of a queue or of the failover state alters; nil if a process has the store open.
-    private static func closedState(of path: String) -> [[[UInt8]: [UInt8]]]? {
+    private static func stateIfClosed(of path: String) -> [[[UInt8]: [UInt8]]]? {
         guard (try? DirectoryLock.user(of: path)) == .some(nil) else { return nil }
         return try? StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in
             [try view.rows(of: .regions), try view.controllerRows()]
@@ -68,7 +68,7 @@ package enum StoreCompact {
     }
 
     /// Rewords a disk-full error to say what state the store and the copy are in.
-    private static func explained(_ error: HoldfastError, _ path: String) -> HoldfastError {
+    private static func explainingDiskFull(_ error: HoldfastError, at path: String) -> HoldfastError {
         error.rewordingDiskFull(
             in: path,
             "There is no space for the copy. The store was not changed, and the incomplete copy was "
@@ -92,27 +92,27 @@ package enum StoreCompact {
         } catch {
             throw error.at(path)
         }
-        let held = try StoreDirectory.lock(path) { _ in }
+        let directory = try StoreDirectory.lock(path) { _ in }
         do throws(HoldfastError) {
             // Refuse a file with hard links: a process that opened it through another directory would continue to use
             // the old file.
-            try held.lockDataFile(path + "/" + DataFile.name)
+            try directory.lockDataFile(path + "/" + DataFile.name)
             // Refuse a damaged meta page, because replacing the file would hide the damage.
-            try held.verify(path + "/" + DataFile.name)
+            try directory.verify(path + "/" + DataFile.name)
         } catch {
             throw error.at(path)
         }
-        try held.removeLeftovers()
+        try directory.removeLeftovers()
         let report: Report
         do throws(HoldfastError) {
             let reader = try StoreReader.open(path, isLocked: true)
             try reader.checkNoBackup()
             try releaseReserveIfNeeded(reader)
-            report = try write(reader, path, DataFile.compactName, rewriting)
+            report = try writeCopy(of: reader, to: path, file: DataFile.compactName, options: rewriting)
         } catch {
-            let failure = explained(error, path)
-            try? held.removeLeftovers()
-            if failure.code != .damaged { held.restoreShutdownRecord() }
+            let failure = explainingDiskFull(error, at: path)
+            try? directory.removeLeftovers()
+            if failure.code != .damaged { directory.restoreShutdownRecord() }
             throw failure
         }
         FaultPoint.reach(.compactCopy)
@@ -122,11 +122,11 @@ package enum StoreCompact {
         FaultPoint.reach(.compactRename)
         try system { () throws(SystemError) in try FileSystem.syncDirectory(path) }
         FaultPoint.reach(.compactSync)
-        held.resetReaderTableTransaction()
-        try held.removeLeftovers()
-        try held.removeJournal()
+        directory.resetReaderTableTransaction()
+        try directory.removeLeftovers()
+        try directory.removeJournal()
         FaultPoint.reach(.compactRemove)
-        held.recordCleanShutdown()
+        directory.recordCleanShutdown()
         return report
     }
 
@@ -143,23 +143,23 @@ package enum StoreCompact {
     }
 
     /// `backupTime`: Called once the copy is verified; a result other than nil turns the copy into a backup.
-    private static func write(
-        _ reader: StoreReader,
-        _ destination: String,
-        _ file: String,
-        _ rewriting: Rewriting,
+    private static func writeCopy(
+        of reader: StoreReader,
+        to destination: String,
+        file: String,
+        options rewriting: Rewriting,
         backupTime: () -> Timestamp? = { nil }
     ) throws(HoldfastError) -> Report {
         let before = try reader.fileSize()
         let builder = try StoreBuilder(destination, file: file)
         let codec = reader.codec
-        let (rewritten, superblock, carried, source) = try reader.withSnapshot { (view) throws(HoldfastError) in
+        let (rewritten, superblock, checksums, source) = try reader.withSnapshot { (view) throws(HoldfastError) in
             var rewrite = StoreRewrite(rewriting: rewriting, codec: codec)
             let superblock = try rewrite.copy(view, to: builder)
-            let carried = try CarriedRows(view, after: rewriting)
-            return (rewrite.report, superblock, carried, view.superblock.store)
+            let checksums = try RowChecksums(view, after: rewriting)
+            return (rewrite.report, superblock, checksums, view.superblock.store)
         }
-        try verify(destination, file, superblock, carried)
+        try verifyCopy(at: destination, file: file, superblock: superblock, checksums: checksums)
         FaultPoint.reach(.buildProve)
         if let restoration = rewriting.restoration {
             let written = try StoreReader.open(destination, file: file, isComplete: false)
@@ -184,32 +184,32 @@ package enum StoreCompact {
     /// Runs a full check on a new data file that is still marked incomplete, and compares it with its source.
     ///
     /// `superblock`: The expected superblock, apart from the incomplete mark.
-    /// `carried`: The expected checksums of the rows.
-    static func verify(
-        _ path: String,
-        _ file: String,
-        _ superblock: Superblock,
-        _ carried: CarriedRows
+    /// `checksums`: The expected checksums of the rows.
+    static func verifyCopy(
+        at path: String,
+        file: String,
+        superblock: Superblock,
+        checksums: RowChecksums
     ) throws(HoldfastError) {
         let written = try StoreReader.open(path, file: file, isComplete: false)
         let check = try StoreCheck.run(written, .full)
         if let finding = check.findings.first(where: { $0.severity == .error }) {
-            throw refused("a check found an error", finding.message).at(path)
+            throw verificationError("a check found an error", finding.message).at(path)
         }
         let (found, rows) = try written.withSnapshot { (view) throws(HoldfastError) in
             var found = view.superblock
             found.isIncomplete = superblock.isIncomplete
-            return (found, try CarriedRows(view))
+            return (found, try RowChecksums(view))
         }
-        guard found == superblock else { throw refused("its superblock differs from the source's").at(path) }
-        guard let table = rows.difference(from: carried) else { return }
-        throw refused(
+        guard found == superblock else { throw verificationError("its superblock differs from the source's").at(path) }
+        guard let table = rows.firstDifferingTable(from: checksums) else { return }
+        throw verificationError(
             "its rows of '\(table.name)' differ from the source's",
-            "The copy has \(rows.rows(of: table)) rows, the source \(carried.rows(of: table))."
+            "The copy has \(rows.rowCount(of: table)) rows, the source \(checksums.rowCount(of: table))."
         ).at(path)
     }
 
-    private static func refused(_ what: String, _ more: String = "") -> HoldfastError {
+    private static func verificationError(_ what: String, _ more: String = "") -> HoldfastError {
         .damaged(
             "The copy failed verification, so the original was kept: \(what). \(more)\(more.isEmpty ? "" : " ")Run "
                 + "'holdfast check --level full' on the source."

@@ -22,7 +22,7 @@ final class StoreDestination {
     init(_ path: String) throws(HoldfastError) {
         self.path = path
         do throws(HoldfastError) {
-            try Self.checkOutside(path)
+            try Self.checkNotInsideStore(path)
             let isThere = FileSystem.exists(path)
             // Check before locking, so that no LOCK file is created in a directory that is used for something else.
             if isThere { try Self.checkVacant(path) }
@@ -63,7 +63,7 @@ final class StoreDestination {
     }
 
     /// Creates the data file, which must not exist yet.
-    func makeData() throws(HoldfastError) {
+    func createDataFile() throws(HoldfastError) {
         FileSystem.disableCopyOnWrite(in: path)
         try Self.makeFile(path + "/" + DataFile.name)
         hasData = true
@@ -81,7 +81,7 @@ final class StoreDestination {
     }
 
     /// Releases the directory, after which any process can open the store.
-    func done() throws(HoldfastError) {
+    func release() throws(HoldfastError) {
         guard let held else { return }
         try held.recordStoreExists()
         held.recordCleanShutdown()
@@ -145,7 +145,7 @@ final class StoreDestination {
     }
 
     /// Throws if `path` is inside a store's directory, which must contain only that store's own files.
-    private static func checkOutside(_ path: String) throws(HoldfastError) {
+    private static func checkNotInsideStore(_ path: String) throws(HoldfastError) {
         var place = FileSystem.realPath(FileSystem.parent(of: path))
         while true {
             if FileSystem.exists(place + "/" + DataFile.name), FileSystem.exists(place + "/LOCK") {

@@ -28,7 +28,7 @@ package struct Rewriting: Sendable {
     package init(_ purpose: Purpose = .same) { self.purpose = purpose }
 
     /// Whether the copy has the table `raft` of the source; a restored store does not belong to the source's log.
-    var keepsLog: Bool { restoration == nil }
+    var keepsRaftTable: Bool { restoration == nil }
 
     var restoration: Restoration? { if case .restored(let restoration) = purpose { restoration } else { nil } }
 
@@ -61,7 +61,7 @@ struct StoreRewrite {
         switch rewriting.purpose {
         case .same: break
         case .backup(let time): superblock.backedUp = time
-        case .restored(let restoration): try restoration.change(&superblock, of: view)
+        case .restored(let restoration): try restoration.updateSuperblock(&superblock, of: view)
         }
         return superblock
     }
@@ -97,14 +97,19 @@ struct StoreRewrite {
                 FaultPoint.reach(.dictionaryTrain)
             }
         }
-        for (region, row) in rows { try copyQueue(view, to: builder, region, row, encoder, count) }
-        for table in view.tables where CarriedRows.isCarried(table, known) && (table != .raft || rewriting.keepsLog) {
+        for (region, row) in rows {
+            try copyQueue(from: view, to: builder, region: region, row: row, encoder: encoder, onBlock: count)
+        }
+        for table in view.tables
+        where RowChecksums.isCopiedVerbatim(table, queues: known) && (table != .raft || rewriting.keepsRaftTable) {
             switch table {
-            case .seen, .dead: try builder.make(table)
+            case .seen, .dead: try builder.createTable(table)
             default: break
             }
             try view.scan(table) { (key, value) throws(HoldfastError) in
-                _ = try Self.verified(table) { () throws(FormatError) in try Row.open(value, key: key, in: table) }
+                _ = try Self.decodeOrAbort(in: table) { () throws(FormatError) in
+                    try Row.open(value, key: key, in: table)
+                }
                 let shifted = try shift.applied(toRow: key, value, in: table)
                 try builder.putRaw(shifted?.value ?? value.array, key: shifted?.key ?? key, in: table)
                 count()
@@ -131,15 +136,15 @@ struct StoreRewrite {
 
     /// Copies one queue, and its region's row with the new size of the blocks.
     private mutating func copyQueue(
-        _ view: borrowing StoreView,
+        from view: borrowing StoreView,
         to builder: StoreBuilder,
-        _ region: RegionID,
-        _ row: RegionRow,
-        _ encoder: FrameCodec,
-        _ count: () -> Void
+        region: RegionID,
+        row: RegionRow,
+        encoder: FrameCodec,
+        onBlock count: () -> Void
     ) throws(HoldfastError) {
         let table = Table.queue(row.number)
-        try builder.make(table)
+        try builder.createTable(table)
         var queue = QueueRewrite(
             row: row,
             rewriting: rewriting,
@@ -149,11 +154,14 @@ struct StoreRewrite {
             encoder: encoder
         )
         try view.forEachBlock(of: row.number) { (block) throws(HoldfastError) in
-            try queue.take(try Self.verified(table) { () throws(FormatError) in try block.verified() }, builder)
+            try queue.add(
+                try Self.decodeOrAbort(in: table) { () throws(FormatError) in try block.verified() },
+                to: builder
+            )
             count()
             return true
         }
-        try queue.flush(builder)
+        try queue.flush(to: builder)
         usedDictionaries.formUnion(queue.usedDictionaries)
         report.entries &+= row.entries
         report.blocksBefore += queue.blocksBefore
@@ -166,7 +174,8 @@ struct StoreRewrite {
     }
 
     /// Runs `body` to decode a row or block, and converts a format error into a `damaged` error that aborts the copy.
-    static func verified<Value>(_ table: Table, _ body: () throws(FormatError) -> Value) throws(HoldfastError) -> Value
+    static func decodeOrAbort<Value>(in table: Table, _ body: () throws(FormatError) -> Value) throws(HoldfastError)
+        -> Value
     {
         do throws(FormatError) {
             return try body()
@@ -202,21 +211,21 @@ private struct QueueRewrite {
     var usedDictionaries: Set<UInt32> = []
 
     /// Adds the next source block to the group to merge, after flushing that group if the block cannot join it.
-    mutating func take(_ block: VerifiedBlock, _ builder: StoreBuilder) throws(HoldfastError) {
+    mutating func add(_ block: VerifiedBlock, to builder: StoreBuilder) throws(HoldfastError) {
         blocksBefore += 1
         let header = block.header
         let bytes = Int(header.rawBytes) + 16 * header.entries
         let follows = group.last.map { $0.header.lastPosition + 1 == header.firstPosition } ?? true
         let fits =
             groupEntries + header.entries <= FrameContent.entriesMax && groupBytes + bytes <= FrameContent.bytesTarget
-        if !rewriting.mergesBlocks || !follows || !fits { try flush(builder) }
+        if !rewriting.mergesBlocks || !follows || !fits { try flush(to: builder) }
         group.append(block)
         groupEntries += header.entries
         groupBytes += bytes
     }
 
     /// Writes the pending group of source blocks to the copy as one block.
-    mutating func flush(_ builder: StoreBuilder) throws(HoldfastError) {
+    mutating func flush(to builder: StoreBuilder) throws(HoldfastError) {
         guard !group.isEmpty else { return }
         let first = group[0].header
         // The bytes of entries that have left the queue must not reach the copy. So re-encode a block that begins
@@ -225,7 +234,8 @@ private struct QueueRewrite {
         let isEncodedAgain =
             rewriting.level != nil || rewriting.trainsDictionary || first.dictionary != nil && encoder !== codec
         let isWhole = group.count == 1 && !hasOthers && !isEncodedAgain
-        let (header, bytes) = try isWhole ? group[0].moved(to: store, positionOffset: positionOffset) : merged()
+        let (header, bytes) =
+            try isWhole ? group[0].relocated(to: store, positionOffset: positionOffset) : mergedBlock()
         if let dictionary = header.dictionary { usedDictionaries.insert(dictionary) }
         try builder.putRaw(bytes, key: Key.number(header.firstPosition), in: .queue(row.number))
         storedBytes &+= UInt64(bytes.count + 8)
@@ -235,7 +245,7 @@ private struct QueueRewrite {
     }
 
     /// Merges the queued entries of the group into one block, without those that have left the queue or were skipped.
-    private func merged() throws(HoldfastError) -> (header: BlockHeader, bytes: [UInt8]) {
+    private func mergedBlock() throws(HoldfastError) -> (header: BlockHeader, bytes: [UInt8]) {
         var chain = Chain(group[0].header.chainBefore)
         var before = chain.digest
         var entries: [FrameContent.Entry] = []
@@ -246,7 +256,7 @@ private struct QueueRewrite {
                         + "the store was not copied. Run 'holdfast check --level full'."
                 )
             }
-            let queued = try StoreRewrite.verified(.queue(row.number)) { () throws(FormatError) in
+            let queued = try StoreRewrite.decodeOrAbort(in: .queue(row.number)) { () throws(FormatError) in
                 try block.entries(codec)
             }
             for entry in queued {
@@ -274,7 +284,7 @@ private struct QueueRewrite {
 
 extension VerifiedBlock {
     /// The same block in `store`, with positions that are higher by `positionOffset`.
-    fileprivate func moved(to store: StoreID, positionOffset: UInt64) -> (header: BlockHeader, bytes: [UInt8]) {
+    fileprivate func relocated(to store: StoreID, positionOffset: UInt64) -> (header: BlockHeader, bytes: [UInt8]) {
         guard store != header.store || positionOffset > 0 else { return (header, bytes) }
         var header = header
         header.store = store

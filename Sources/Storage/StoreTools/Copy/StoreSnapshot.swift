@@ -66,7 +66,12 @@ extension ReplayStore {
             let builder = try StoreBuilder(directory, file: DataFile.name)
             var rewrite = StoreRewrite(rewriting: Rewriting(purpose), codec: codec)
             let superblock = try rewrite.copy(view, to: builder)
-            try StoreCompact.verify(directory, DataFile.name, superblock, try CarriedRows(view))
+            try StoreCompact.verifyCopy(
+                at: directory,
+                file: DataFile.name,
+                superblock: superblock,
+                checksums: try RowChecksums(view)
+            )
             try builder.complete()
         }
     }

@@ -22,7 +22,7 @@ package final class StoreLoader {
     private var kept = RetainedChanges()
     private var regionRows: [RegionID: RegionRow] = [:]
     /// The checksums of the rows added so far, against which the completed store is verified.
-    private var carried = CarriedRows()
+    private var carried = RowChecksums()
     private let numbers: Set<UInt32>
     /// The number of loaded entries, from which ``finish(_:leftMeanwhile:backedUp:)`` deducts those that it discards.
     package private(set) var entries: UInt64 = 0
@@ -108,8 +108,8 @@ package final class StoreLoader {
         for region in regions {
             queues[region.region] = LoadingQueue(number: region.queue, anchors: region.anchors)
             ends[region.region] = region.through
-            try builder.make(.queue(region.queue))
-            try builder.make(.seen(region.queue))
+            try builder.createTable(.queue(region.queue))
+            try builder.createTable(.seen(region.queue))
         }
         FaultPoint.reach(.loadBegin)
     }
@@ -207,7 +207,9 @@ package final class StoreLoader {
         } catch {
             throw Self.malformed("a row of '\(table.name)': \(error.description).")
         }
-        if CarriedRows.isCarried(table, numbers) { carried.take(table, key, value.span) }
+        if RowChecksums.isCopiedVerbatim(table, queues: numbers) {
+            carried.addRow(in: table, key: key, value: value.span)
+        }
         try builder.putRaw(value, key: key, in: table)
         FaultPoint.reach(.loadRow)
     }
@@ -260,7 +262,7 @@ package final class StoreLoader {
                 && (queue.entries == 0 || row.chain == queue.chain)
             for key in queue.staleKeys { try builder.delete(Key.number(key), in: .queue(queue.number)) }
             guard isWhole else { throw Self.malformed("the entries of region '\(region)' do not match its row.") }
-            carried.take(region, row)
+            carried.addRegion(region, row: row)
             try builder.put(row.encoded(), key: Key.region(region), in: .regions)
         }
         let rows = superblockRows
@@ -272,7 +274,7 @@ package final class StoreLoader {
         // The dump already includes the changes in the source's journal, so the new store starts without one.
         superblock.journal?.id = nil
         try builder.finish(superblock, kept)
-        try StoreCompact.verify(path, DataFile.name, superblock, carried)
+        try StoreCompact.verifyCopy(at: path, file: DataFile.name, superblock: superblock, checksums: carried)
         FaultPoint.reach(.loadFinish)
         try builder.complete()
         return store

@@ -7,7 +7,7 @@ internal import ReplayStore
 ///
 /// Blocks and dictionaries are excluded, because a copy may re-encode them. The digest chain's value in the region's
 /// row verifies the entries instead. The superblock is compared separately.
-struct CarriedRows: Sendable, Equatable {
+struct RowChecksums: Sendable, Equatable {
     /// The row count and the sum of the row hashes of one table, which do not depend on the order of the rows.
     struct Sum: Sendable, Equatable {
         var rows: UInt64 = 0
@@ -24,13 +24,14 @@ struct CarriedRows: Sendable, Equatable {
         let shift = try rewriting.shift(of: view)
         let regions = try view.regionRows()
         let known = Set(regions.map(\.1.number))
-        for (region, row) in regions { take(region, shift.applied(to: row)) }
-        for table in view.tables where Self.isCarried(table, known) && (table != .raft || rewriting.keepsLog) {
+        for (region, row) in regions { addRegion(region, row: shift.applied(to: row)) }
+        for table in view.tables
+        where Self.isCopiedVerbatim(table, queues: known) && (table != .raft || rewriting.keepsRaftTable) {
             try view.scan(table) { (key, value) throws(HoldfastError) in
                 if let (newKey, newValue) = try shift.applied(toRow: key, value, in: table) {
-                    take(table, newKey, newValue.span)
+                    addRow(in: table, key: newKey, value: newValue.span)
                 } else {
-                    take(table, key, value)
+                    addRow(in: table, key: key, value: value)
                 }
                 return true
             }
@@ -40,7 +41,7 @@ struct CarriedRows: Sendable, Equatable {
     /// Whether the rows of a table are copied byte for byte.
     ///
     /// `queues`: The numbers of the existing queues. Tables of removed regions are not copied.
-    static func isCarried(_ table: Table, _ queues: Set<UInt32>) -> Bool {
+    static func isCopiedVerbatim(_ table: Table, queues: Set<UInt32>) -> Bool {
         switch table {
         case .superblock, .regions, .queue, .dictionaries: false
         case .seen(let number), .dead(let number): queues.contains(number)
@@ -48,7 +49,7 @@ struct CarriedRows: Sendable, Equatable {
         }
     }
 
-    mutating func take(_ table: Table, _ key: [UInt8], _ value: Span<UInt8>) {
+    mutating func addRow(in table: Table, key: [UInt8], value: Span<UInt8>) {
         var bytes: [UInt8] = []
         bytes.reserveCapacity(2 + key.count + value.count)
         bytes.append(bigEndian: UInt16(key.count))
@@ -63,16 +64,16 @@ struct CarriedRows: Sendable, Equatable {
     }
 
     /// Adds a region's row to the checksum, ignoring its stored size, which changes when a copy re-encodes blocks.
-    mutating func take(_ region: RegionID, _ row: RegionRow) {
+    mutating func addRegion(_ region: RegionID, row: RegionRow) {
         var row = row
         row.storedBytes = 0
-        take(.regions, Key.region(region), row.encoded().span)
+        addRow(in: .regions, key: Key.region(region), value: row.encoded().span)
     }
 
     /// The first table, by name, whose rows differ.
-    func difference(from other: Self) -> Table? {
+    func firstDifferingTable(from other: Self) -> Table? {
         Set(sums.keys).union(other.sums.keys).filter { sums[$0] != other.sums[$0] }.min { $0.name < $1.name }
     }
 
-    func rows(of table: Table) -> UInt64 { sums[table]?.rows ?? 0 }
+    func rowCount(of table: Table) -> UInt64 { sums[table]?.rows ?? 0 }
 }
