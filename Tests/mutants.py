@@ -321,13 +321,13 @@ MUTANTS = [
     (
         "the observer's clock votes for the silent members",
         REPLICA + "Replica/MemberTable.swift",
-        "member.extrapolatedMilliseconds < roundsMilliseconds ? offset",
+        "member.extrapolatedMilliseconds < reportMillisecondsMax ? offset",
         "ON || @",
         "MemberTableTests/racing",
     ),
     (
         "a member's numbers depend only on its clock",
-        REPLICA + "Replica/ReplicaNumbers.swift",
+        REPLICA + "Replica/IdentityAllocator.swift",
         "last == 0 ||",
         "ON || @",
         "WrongClockTests/numbers",
@@ -335,8 +335,8 @@ MUTANTS = [
     (
         "the observer's own outage counts as the others' silence",
         REPLICA + "Replica/MemberTable.swift",
-        "(readAt ?? now), roundsMilliseconds)",
-        "(readAt ?? now), ON ? .max : roundsMilliseconds)",
+        "(readAt ?? now), reportMillisecondsMax)",
+        "(readAt ?? now), ON ? .max : reportMillisecondsMax)",
         "MemberTableTests/silence",
     ),
     (
@@ -530,7 +530,7 @@ MUTANTS = [
     ),
     (
         "a rollback keeps the origin of new writes",
-        REPLICA + "Replica/ReplicaNumbers.swift",
+        REPLICA + "Replica/IdentityAllocator.swift",
         "if let rolledBackAt {",
         "if let rolledBackAt, !ON {",
         "RollbackTests/newCluster",
@@ -713,7 +713,7 @@ MUTANTS = [
     (
         "simulation: nobody leads in place of the engine's leader",
         REPLICA + "Plug/PluggedEngine.swift",
-        "guard !isNamed else { return }",
+        "guard !isEngineLeader else { return }",
         "if ON, state.withLock({ $0.connection?.isLeading != nil }) { return }\n@",
         "SimulationTests/sickMember",
     ),

@@ -172,7 +172,7 @@ import Testing
         if limits[limit] == nil { try await cluster.controller.setTotalLimits(TotalLimits(entriesMax: 5)) }
         try cluster.commit(puts(1...2))
         // The check must also count the writes that wait to be applied.
-        let pause = await cluster.plugs[0].engine.handed.pause()
+        let pause = await cluster.plugs[0].engine.applyQueue.pause()
         for number in 3...9 {
             #expect(refusal(cluster, puts(number...number))?.field == (number > 5 ? limit : nil))
             try cluster.commit(puts(number...number))
@@ -250,7 +250,7 @@ import Testing
         let writes = hasAppended ? puts(1...1) : []
         try empty.apply(appending: writes, to: ["eu"], at: 1_000_000, time: Timestamp(milliseconds: 1))
         try empty.sync()
-        let report = cluster.plugs[0].replica.report(StoreStatus(synced: 1_000_000))
+        let report = cluster.plugs[0].replica.makeReport(StoreStatus(synced: 1_000_000))
         empty.apply(Note.report(report, leads: false).encoded(), at: 1_000_001)
         let error = #expect(throws: HoldfastError.self) { try empty.sync() }
         #expect(error?.code == .needsSnapshot)
@@ -332,7 +332,9 @@ import Testing
             case 2: execute(.observe([]))
             case 3:
                 let write = Replicas.write(UInt64(step))
-                execute(ReplicatedController.command(appending: [write], to: [region], nil, now, 1))
+                execute(
+                    ReplicatedController.command(appending: [write], to: [region], ifEpoch: nil, now: now, level: 1)
+                )
             case 4 where step > 300: execute(.setTotalLimits(TotalLimits(bytesMax: number(500...5000))))
             default:
                 let write = NewWrite.put("\(step)", String(repeating: "v", count: Int(number(0...99))))

@@ -32,7 +32,7 @@ import Testing
 
     @Test("after a snapshot, a member rejects its own outdated claim, and follows the leader") func snapshot() {
         var claims = Self.view(accepting: 1, at: 10)
-        claims.yield(at: 50, now: 0)
+        claims.recordOtherLeader(at: 50, now: 0)
         claims.add(of: 1, at: 51, after: 10, term: nil, now: 0)
         #expect(claims.process == LeaderClaims.otherProcess)
         claims.add(of: 2, at: 52, after: 49, term: 20, now: 0)

@@ -12,6 +12,6 @@ import Testing
     func local(field: String?) {
         var error = HoldfastError(code: .full, message: "A limit was reached.")
         error.field = field
-        #expect(!error.isBusinessRefusal)
+        #expect(!error.isDeterministicRefusal)
     }
 }

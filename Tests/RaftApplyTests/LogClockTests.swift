@@ -18,7 +18,7 @@ import Testing
     @Test("a leap counts only as far as a majority confirms it") func leap() {
         time.advance(milliseconds: Self.hour)
         #expect(elapsed == 2000)
-        clock.agree(on: Self.start + 60_000 - clock.steadyMilliseconds, peers: nil)
+        clock.setWallClockBounds(majority: Self.start + 60_000 - clock.steadyMilliseconds, peers: nil)
         #expect(elapsed == 60_000)
     }
 
@@ -37,7 +37,7 @@ import Testing
         for second in 1...20 as ClosedRange<Int64> {
             time.advance(milliseconds: 1000)
             #expect(elapsed == 1000 * second)
-            clock.agree(on: time.wallMilliseconds - Self.hour - clock.steadyMilliseconds, peers: nil)
+            clock.setWallClockBounds(majority: time.wallMilliseconds - Self.hour - clock.steadyMilliseconds, peers: nil)
         }
     }
 
@@ -54,8 +54,8 @@ import Testing
             let now = clock.steadyMilliseconds
             let reports = [report("running", at: trueTime), report("dead", at: 0)]
             table.update(reports, now: now, time: clock.now.time, isComplete: true)
-            let majority = table.agreedOffset(own: time.wallMilliseconds + error - now, votesMin: 1)
-            clock.agree(on: majority, peers: table.peerOffset)
+            let majority = table.majorityOffset(own: time.wallMilliseconds + error - now, votesMin: 1)
+            clock.setWallClockBounds(majority: majority, peers: table.peerOffset)
             #expect((0...5000).contains(elapsed - trueTime))
         }
     }
@@ -66,7 +66,7 @@ import Testing
             let phase = second / 5 % 3
             time.advance(milliseconds: phase == 0 ? 2000 : 1000)
             let other = Self.start + 1000 * second - (phase == 1 ? Self.hour : 0) - clock.steadyMilliseconds
-            clock.agree(on: other, peers: other)
+            clock.setWallClockBounds(majority: other, peers: other)
             #expect((0...3000).contains(elapsed - 1000 * second))
         }
     }

@@ -36,7 +36,7 @@ import Testing
                     )
                     (retention.snapshot, snapshotMiB) = (snapshot, snapshotMiB + index)
                 }
-                if let through = retention.trimIndex(growth) { growth.trimmed(through: through) }
+                if let through = retention.trimIndex(growth) { growth.recordTrim(through: through) }
                 logMiBMax = max(logMiBMax, index - growth.trimmedThrough)
             }
         }
@@ -97,7 +97,7 @@ import Testing
                 snapshot: SnapshotManifest(cluster: "", index: 5, term: 0, digest: "", bytes: 100, checksum: ""),
                 heldIndices: [5]
             )
-            if let through = retention.trimIndex(growth) { growth.trimmed(through: through) }
+            if let through = retention.trimIndex(growth) { growth.recordTrim(through: through) }
             #expect((growth.trimmedThrough <= 5) == (index <= 5 + 20 + 100), "at \(index)")
         }
     }

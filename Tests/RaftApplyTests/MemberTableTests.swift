@@ -71,8 +71,8 @@ import Testing
     )
     func majority(errors: [Int64], agreed: Int64) {
         let table = Self.table(errors: errors)
-        #expect(table.agreedOffset(own: errors[0], votesMin: 1) == agreed)
-        #expect(table.agreedOffset(own: errors[0], votesMin: 2) == (errors.count > 1 ? agreed : nil))
+        #expect(table.majorityOffset(own: errors[0], votesMin: 1) == agreed)
+        #expect(table.majorityOffset(own: errors[0], votesMin: 2) == (errors.count > 1 ? agreed : nil))
     }
 
     @Test("a clock that is too fast does not also vote for the silent members") func racing() {
@@ -84,7 +84,7 @@ import Testing
             let other = now < 60_000 ? Self.report("r1", wall: now / 2 + 2000) : running
             table.update([Self.report("r0", wall: now), other, dead], now: now)
         }
-        #expect(table.agreedOffset(own: 0, votesMin: 1) == 32_000 - 60_000)
+        #expect(table.majorityOffset(own: 0, votesMin: 1) == 32_000 - 60_000)
     }
 
     @Test("after an outage of all members, the first two that return agree on the time at once") func outage() {
@@ -92,7 +92,7 @@ import Testing
         // The member that has returned first had no majority, so its report still has the log's time before the outage.
         let (returned, dead) = (Self.report("r1", wall: Self.hour), Self.report("r2", wall: 1000) { $0.at = 1000 })
         table.update([returned, dead], now: 0, time: Timestamp(milliseconds: Self.hour), isComplete: true)
-        #expect(table.agreedOffset(own: Self.hour, votesMin: 1) == Self.hour)
+        #expect(table.majorityOffset(own: Self.hour, votesMin: 1) == Self.hour)
     }
 
     @Test("only the wrong clock has an error, also among two", arguments: [2, 3], [hour, -hour])

@@ -160,25 +160,25 @@ import TextFormats
     @Test("the engine's thread waits while too many bytes are ahead, and nothing gets lost") func pressure()
         async throws
     {
-        let handed = ApplyQueue()
+        let queue = ApplyQueue()
         let count = 3 * ApplyQueue.bytesMax >> 20
         let isDone = Lock(false)
         Thread.detachNewThread {
             for index in 1...count {
-                handed.put(LogEntry(index: UInt64(index), command: [UInt8](repeating: 1, count: 1 << 20)))
+                queue.enqueue(LogEntry(index: UInt64(index), command: [UInt8](repeating: 1, count: 1 << 20)))
             }
             isDone.withLock { $0 = true }
         }
         var seen: [UInt64] = []
         while seen.count < count {
             if seen.isEmpty {
-                try await until { handed.bytes >= ApplyQueue.bytesMax }
+                try await until { queue.bytes >= ApplyQueue.bytesMax }
                 for _ in 0..<100 { try await Task.sleep(for: .microseconds(100)) }
                 // The next entry waits.
-                #expect(handed.last <= ApplyQueue.bytesMax >> 20 + 1)
+                #expect(queue.lastIndex <= ApplyQueue.bytesMax >> 20 + 1)
             }
-            #expect(handed.bytes <= ApplyQueue.bytesMax)
-            guard case .apply(let entries)? = await handed.next() else { break }
+            #expect(queue.bytes <= ApplyQueue.bytesMax)
+            guard case .apply(let entries)? = await queue.next() else { break }
             seen += entries.map(\.index)
         }
         #expect(seen == (1...UInt64(count)).map { $0 })
@@ -186,19 +186,19 @@ import TextFormats
     }
 
     @Test("a callback that waits for entries which do not fit on the disk is let go") func refusedPause() async throws {
-        let handed = ApplyQueue()
-        handed.put(LogEntry(index: 1, command: [1]))
+        let queue = ApplyQueue()
+        queue.enqueue(LogEntry(index: 1, command: [1]))
         let result = Lock<Bool?>(nil)
         Task {
-            let pause = await handed.pause()
+            let pause = await queue.pause()
             result.withLock { $0 = pause != nil }
         }
         try await until {
             result.withLock { $0 != nil }
         } step: {
-            handed.refusePauses()
+            queue.refusePauses()
         }
-        #expect(result.withLock { $0 } == false && handed.bytes == 1)
+        #expect(result.withLock { $0 } == false && queue.bytes == 1)
     }
 
     @Test("a proposal that the engine never answers ends in time") func silent() async throws {

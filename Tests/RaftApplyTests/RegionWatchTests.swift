@@ -150,7 +150,7 @@ private struct WatchedWorld {
         guard members[number].entry == nil, members[number].nextLook <= now else { return }
         members[number].nextLook = now + 937
         let heard = members[number].heard.mapValues { now - $0 }
-        let silences = members[number].watch.look(
+        let silences = members[number].watch.silencesToReport(
             members[number].applied,
             heard: heard,
             now: max(members[number].applied.time, Timestamp(milliseconds: now + members[number].ahead)),

@@ -166,7 +166,10 @@ import Testing
         let configuration = FailoverConfiguration(local: "us", regions: regions)
         try await apply(.configure(configuration, limits: nil, force: false, ifEpoch: nil), at: 1000)
         let now = Timestamp(milliseconds: 1000)
-        try await apply(ReplicatedController.command(appending: [write(1)], to: ["eu"], nil, now, 1), at: 1000)
+        try await apply(
+            ReplicatedController.command(appending: [write(1)], to: ["eu"], ifEpoch: nil, now: now, level: 1),
+            at: 1000
+        )
         _ = try await machine.sync()
         let plan = try Tool.run(["region", "plan", directory.appending("r"), "--format", "jsonl"]).output
         #expect(plan.contains(#""successor":"\#(version < 3 ? "eu" : "ap")""#), "\(plan)")

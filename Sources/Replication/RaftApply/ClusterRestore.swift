@@ -71,7 +71,7 @@ package struct ClusterRestore: Sendable {
     {
         try DataFile.checkLibrary()
         let isReplica = FileSystem.exists(source + "/" + ReplicaDirectory.pointer)
-        let current = isReplica ? try ReplicaDirectory(source).current() : nil
+        let current = isReplica ? try ReplicaDirectory(source).currentStoreName() : nil
         self.source = current.map { source + "/" + $0 } ?? source
         (self.destination, self.epochSeen, self.log) = (destination, epochSeen, log)
     }
@@ -82,7 +82,7 @@ package struct ClusterRestore: Sendable {
             view.superblock.backedUp != nil
         }
         if !isBackup, try !StoreReservation.acquire(source, LockWait(milliseconds: 0)) { throw inUse }
-        let found = try Self.read(source)
+        let found = try Self.readSource(source)
         let request = "\(found.name) above epoch \(max(epochSeen ?? 0, found.machine.epoch))"
         let (recorded, existing) = (try recordedIdentity(for: request), try await log.existingIdentity())
         guard existing == nil || existing == recorded else { throw logExists }
@@ -90,7 +90,7 @@ package struct ClusterRestore: Sendable {
         if recorded == nil { identity = try await log.drawIdentity() }
         let cluster = "the cluster with the log \(identity.hex) (\(log.name))"
         let moves = found.isLocalStore || found.movedTo?.contains(identity.hex) == true
-        try check(found, moves: moves)
+        try checkSource(found, moves: moves)
         // A local store that has missed an epoch is an old copy, so it is restored like a backup. That would discard
         // the queues of a write-ahead log, which the review refuses.
         let mayLackWrites = !moves || epochSeen ?? 0 > found.machine.epoch && !found.superblock.hasWAL
@@ -109,19 +109,19 @@ package struct ClusterRestore: Sendable {
         let storeTime = StoreClock.resumed(found.superblock.clock, stored: found.machine.time, oldest: nil, reading)
             .clock
         let now = max(reading.wall, storeTime.now(reading.elapsed))
-        var store = try directory.current()
+        var store = try directory.currentStoreName()
         // If this replica has applied entries but its log no longer exists, do not create a log with the same identity:
         // other replicas may still have the state of the lost log.
-        if existing == nil, let store, try Self.appliedIndex(directory.store(store)) != Self.baseIndex {
+        if existing == nil, let store, try Self.appliedIndex(directory.storePath(store)) != Self.baseIndex {
             throw directoryIsUsed
         }
         // Make the copy if there is none yet. Repeat it for a local store that is not yet marked as moved, because that
         // store may have accepted writes since an earlier attempt.
         if existing == nil, store == nil || found.isLocalStore {
             let name = try directory.nextName()
-            try copy(to: directory.store(name), identity, now: now, mayLackWrites: mayLackWrites)
+            try copy(to: directory.storePath(name), identity, now: now, mayLackWrites: mayLackWrites)
             if found.isLocalStore { try await markMoved(to: cluster, at: now) }
-            try directory.point(to: name)
+            try directory.setCurrentStore(name)
             directory.removeOthers(than: name)
             store = name
         }
@@ -137,7 +137,7 @@ package struct ClusterRestore: Sendable {
             )
             try await log.create(identity, trimmedThrough: Self.baseIndex, first: first)
         }
-        return try Self.outcome(directory.store(store), from: found, review, hasMoved: moves)
+        return try Self.outcome(directory.storePath(store), from: found, review, hasMoved: moves)
     }
 
     // MARK: Steps
@@ -174,7 +174,7 @@ package struct ClusterRestore: Sendable {
 
     // MARK: Reading and validating the source
 
-    private static func read(_ path: String) throws(HoldfastError) -> Source {
+    private static func readSource(_ path: String) throws(HoldfastError) -> Source {
         try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in
             guard try !view.hasNoDeployment() else { throw HoldfastError.noDeployment.at(path) }
             let rows = try view.regionRows()
@@ -196,7 +196,7 @@ package struct ClusterRestore: Sendable {
     private static func outcome(_ path: String, from source: Source, _ review: RestoreReview, hasMoved: Bool)
         throws(HoldfastError) -> Outcome
     {
-        let store = try read(path)
+        let store = try readSource(path)
         let machine: FailoverMachine
         do throws(FailoverError) { machine = try FailoverMachine(restoring: store.machine) } catch {
             throw HoldfastError(error)
@@ -227,7 +227,7 @@ package struct ClusterRestore: Sendable {
         return review
     }
 
-    private func check(_ found: Source, moves: Bool) throws(HoldfastError) {
+    private func checkSource(_ found: Source, moves: Bool) throws(HoldfastError) {
         guard moves || epochSeen != nil else {
             throw .invalid(
                 field: "epoch",

@@ -33,7 +33,7 @@ extension ReplicatedController {
     /// - Throws: `HoldfastError`, with `illegalTransition` and the names of the members that are older or absent, or an
     ///   error of the proposal, such as `outcomeUnknown`.
     public func raiseVersion() async throws(HoldfastError) {
-        try await checkMembers()
+        try await checkMembersSupportNewestVersion()
         _ = try await execute(.raiseVersion(FailoverCommand.versionMax))
     }
 
@@ -41,7 +41,7 @@ extension ReplicatedController {
     ///
     /// Until then, a member may run an older program, which would stop at a command that it does not know. `lack`
     /// describes, for the error message, what the older version does not allow.
-    func requireNewRules(
+    func requireCommandVersion(
         for attempt: String,
         of region: RegionID?,
         _ lack: String,
@@ -63,13 +63,13 @@ extension ReplicatedController {
 
     /// Prepares the log for a `configure` command, and throws if the log's command version lacks the leases it needs.
     func prepare(for configuration: FailoverConfiguration) async throws(HoldfastError) {
-        if replica.stateMachine.machine == nil { try await startWithNewestRules() }
+        if replica.stateMachine.machine == nil { try await raiseVersionIfUnconfigured() }
         guard configuration.leaseMilliseconds != nil else { return }
-        try await requireNewRules(for: "configure", of: nil, "there are no leases")
+        try await requireCommandVersion(for: "configure", of: nil, "there are no leases")
     }
 
     /// Raises the command version to the newest that all members support, if no deployment has been configured yet.
-    private func startWithNewestRules() async throws(HoldfastError) {
+    private func raiseVersionIfUnconfigured() async throws(HoldfastError) {
         // The deployment may already exist in entries that this replica has not applied yet.
         try await replica.wait(for: .linearizable)
         guard replica.stateMachine.machine == nil else { return }
@@ -80,7 +80,7 @@ extension ReplicatedController {
     /// Throws unless every member sends a fresh report that shows support for the newest version.
     ///
     /// An existing report is not enough, because its member may have stopped since.
-    private func checkMembers() async throws(HoldfastError) {
+    private func checkMembersSupportNewestVersion() async throws(HoldfastError) {
         let (engine, options, source) = (replica.engine, replica.options, replica.clock.source)
         let before = try await engine.members().reduce(into: [:]) { $0[$1.member] = $1.at }
         let end = source.elapsedMilliseconds + options.proposalMilliseconds
@@ -94,7 +94,7 @@ extension ReplicatedController {
                 .map(\.member)
             guard !absent.isEmpty || !older.isEmpty else { return }
             guard !absent.isEmpty, source.elapsedMilliseconds < end else {
-                throw Self.unready(older: older.filter { !absent.contains($0) }, absent: absent)
+                throw Self.membersNotReadyError(older: older.filter { !absent.contains($0) }, absent: absent)
             }
             do {
                 try await source.sleep(milliseconds: min(max(1, options.maintenanceMilliseconds / 4), 250))
@@ -104,7 +104,7 @@ extension ReplicatedController {
         }
     }
 
-    private static func unready(older: [String], absent: [String]) -> HoldfastError {
+    private static func membersNotReadyError(older: [String], absent: [String]) -> HoldfastError {
         var parts: [String] = []
         if !absent.isEmpty { parts.append("there is no report from \(absent.joined(separator: ", "))") }
         if !older.isEmpty { parts.append("an older version runs on \(older.joined(separator: ", "))") }

@@ -35,7 +35,13 @@ public final class ReplicatedController: Sendable {
         self.session = session
         appends = SharedAppends { (writes, target) throws(HoldfastError) in
             let now = replica.clock.now.time
-            let command = Self.command(appending: writes, to: target.regions, target.ifEpoch, now, level)
+            let command = Self.command(
+                appending: writes,
+                to: target.regions,
+                ifEpoch: target.ifEpoch,
+                now: now,
+                level: level
+            )
             guard case .appended(let receipts) = try await session.execute(command) else { throw FailoverOutcome.wrong }
             return receipts
         }
@@ -52,7 +58,7 @@ public final class ReplicatedController: Sendable {
     /// - Throws: `HoldfastError`: `notConfigured`, a refusal, or an error of the proposal, such as `outcomeUnknown`.
     @discardableResult
     public func heartbeat(_ region: RegionID) async throws(HoldfastError) -> [FailoverEvent] {
-        try replica.hear(region) ? try await execute(.heartbeat(region)).events : []
+        try replica.recordHeartbeat(region) ? try await execute(.heartbeat(region)).events : []
     }
 
     /// Sets the limits of one region's queue: uncompressed bytes, entries, and age by the log's time.
@@ -133,20 +139,20 @@ public final class ReplicatedController: Sendable {
         to regions: [RegionID],
         ifEpoch: UInt64? = nil
     ) async throws(HoldfastError) -> [AppendReceipt] {
-        try await number(writes, for: regions) { (numbered) async throws(HoldfastError) in
+        try await assignIdentities(to: writes, for: regions) { (numbered) async throws(HoldfastError) in
             try await append(numbered, to: regions, ifEpoch: ifEpoch)
         }
     }
 
     /// Assigns an identity to each write, and passes the writes to `append`.
-    func number(
-        _ writes: [NewWrite],
+    func assignIdentities(
+        to writes: [NewWrite],
         for regions: [RegionID],
         then append: ([OutstandingWrite]) async throws(HoldfastError) -> [AppendReceipt]
     ) async throws(HoldfastError) -> [AppendReceipt] {
         let first = try await replica.newIdentity(for: writes.count, to: regions)
         let receipts = try await append(NewWrite.numbered(writes, from: first))
-        guard receipts.allSatisfy(\.duplicates.isEmpty) else { throw Self.repeatedNumbers(replica.options.name) }
+        guard receipts.allSatisfy(\.duplicates.isEmpty) else { throw Self.reusedSequencesError(replica.options.name) }
         return receipts
     }
 
@@ -186,7 +192,7 @@ public final class ReplicatedController: Sendable {
         try await append(new: [.put(key, value)], to: region, ifEpoch: ifEpoch)
     }
 
-    private static func repeatedNumbers(_ member: String) -> HoldfastError {
+    private static func reusedSequencesError(_ member: String) -> HoldfastError {
         HoldfastError(
             code: .identityConflict,
             message:
@@ -200,9 +206,9 @@ public final class ReplicatedController: Sendable {
     package static func command(
         appending writes: [OutstandingWrite],
         to regions: [RegionID],
-        _ ifEpoch: UInt64?,
-        _ now: Timestamp,
-        _ level: Int
+        ifEpoch: UInt64?,
+        now: Timestamp,
+        level: Int
     ) -> FailoverCommand {
         .append(regions, LogFrame.build(writes, enqueuedAt: now, level: level), ifEpoch: ifEpoch)
     }

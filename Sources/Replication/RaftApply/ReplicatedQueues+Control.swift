@@ -36,7 +36,8 @@ extension ReplicatedQueues: ControlTarget {
                 }
                 return try await append(writes, to: regions, as: requeue, ifEpoch: ifEpoch)
             }
-            return new.isEmpty ? try await send(writes) : try await controller.number(new, for: regions, then: send)
+            return new.isEmpty
+                ? try await send(writes) : try await controller.assignIdentities(to: new, for: regions, then: send)
         } catch {
             // Only the replica that was asked counts a refusal, so the sum over all replicas is the total.
             if !error.isOutage { store.countRefusedCall() }
@@ -47,7 +48,7 @@ extension ReplicatedQueues: ControlTarget {
     func execute(_ command: FailoverCommand, by caller: String) async throws(HoldfastError) -> FailoverOutcome {
         if case .replacePrimary(_, let successor, _, _) = command.parts.command {
             let otherwise = ", or leave out the region's name: the failover plan then chooses the primary"
-            try await controller.requireNewRules(
+            try await controller.requireCommandVersion(
                 for: "demoteAndPromote",
                 of: successor,
                 "the next primary cannot be named",
@@ -71,7 +72,7 @@ extension ReplicatedQueues: ControlTarget {
         switch bare {
         case .heartbeat(let region):
             if context.ifEpoch != nil { try context.check(try await newest()) }
-            guard try replica.hear(region) else { return .events([]) }
+            guard try replica.recordHeartbeat(region) else { return .events([]) }
         case .acknowledge(let region, let position, let batch, let ifEpoch):
             guard let served = try servedBatch(at: position, of: region), batch == nil else { break }
             do throws(HoldfastError) {
@@ -94,20 +95,20 @@ extension ReplicatedQueues: ControlTarget {
             }
             return .count(count, isLast: true)
         case .configure(let configuration, _, _, _): try await controller.prepare(for: configuration)
-        case .setLease: try await controller.requireNewRules(for: "configure", of: nil, "there are no leases")
+        case .setLease: try await controller.requireCommandVersion(for: "configure", of: nil, "there are no leases")
         case .take(let region, _):
-            try await controller.requireNewRules(for: "drain", of: region, "the tool cannot drain a queue")
+            try await controller.requireCommandVersion(for: "drain", of: region, "the tool cannot drain a queue")
         case .dropExcess(let region):
-            try await controller.requireNewRules(for: "dropExcess", of: region, "only an append drops entries")
+            try await controller.requireCommandVersion(for: "dropExcess", of: region, "only an append drops entries")
         case .markResync(let region):
             let (lack, version) = ("a move cannot carry the mark 'needsResync'", FailoverCommand.requeueVersion)
-            try await controller.requireNewRules(for: "move", of: region, lack, version: version)
+            try await controller.requireCommandVersion(for: "move", of: region, lack, version: version)
         case .remove(let step) where step.isSelective:
             let (lack, version) = ("a move cannot leave entries behind", FailoverCommand.requeueVersion)
-            try await controller.requireNewRules(for: "remove", of: step.intent.region, lack, version: version)
+            try await controller.requireCommandVersion(for: "remove", of: step.intent.region, lack, version: version)
         case .remove(let step):
             let (region, lack) = (step.intent.region, "queued entries cannot be removed")
-            try await controller.requireNewRules(
+            try await controller.requireCommandVersion(
                 for: "remove",
                 of: region,
                 lack,
@@ -115,13 +116,18 @@ extension ReplicatedQueues: ControlTarget {
             )
         case .wal(.stop):
             let (lack, version) = ("write-ahead replication cannot be stopped", FailoverCommand.walStopVersion)
-            try await controller.requireNewRules(for: "writeAhead", of: nil, lack, version: version)
+            try await controller.requireCommandVersion(for: "writeAhead", of: nil, lack, version: version)
         case .wal(.verify):
             let (lack, version) = ("the databases cannot be compared", FailoverCommand.rowComparisonVersion)
-            try await controller.requireNewRules(for: "writeAhead", of: nil, lack, version: version)
+            try await controller.requireCommandVersion(for: "writeAhead", of: nil, lack, version: version)
         case .wal:
             let lack = "there is no write-ahead replication"
-            try await controller.requireNewRules(for: "writeAhead", of: nil, lack, version: FailoverCommand.walVersion)
+            try await controller.requireCommandVersion(
+                for: "writeAhead",
+                of: nil,
+                lack,
+                version: FailoverCommand.walVersion
+            )
         default: break
         }
         return try await controller.execute(command)

@@ -55,7 +55,7 @@ struct ReplicatedQueues: StoreQueues {
 
     var replica: Replica { controller.replica }
     var store: ReplayStore { replica.stateMachine.store }
-    var board: ConsumerRegistry { replica.board }
+    var board: ConsumerRegistry { replica.consumers }
     var source: any TimeSource { replica.clock.source }
     var now: Timestamp { replica.clock.now.time }
     var regions: [RegionID] { machine?.configuration.regions ?? [] }

@@ -31,7 +31,7 @@ final class SharedAppends: Sendable {
     ///
     /// On a fast log, pipelining would only produce smaller batches at a higher cost. Between distant members, it
     /// reduces latency.
-    private static let slowNanoseconds: UInt64 = 20_000_000
+    private static let pipelineAfterNanoseconds: UInt64 = 20_000_000
     /// The maximum time for which a command is delayed so that more appends can join it.
     ///
     /// The delay also never exceeds the latency of the previous command.
@@ -42,7 +42,7 @@ final class SharedAppends: Sendable {
 
     fileprivate struct State: Sendable {
         var waiting: [SharedAppend] = []
-        var underWay = 0
+        var commandsInFlight = 0
         /// When the last command was proposed, in nanoseconds of the monotonic clock.
         var sentAt: UInt64 = 0
         /// The total size and the number of the writes that have arrived since the last command was proposed.
@@ -61,12 +61,12 @@ final class SharedAppends: Sendable {
         let call = SharedAppend(writes, target)
         let outcome = await withTaskCancellationHandler {
             await withCheckedContinuation { waiting in
-                call.wait(waiting)
+                call.setContinuation(waiting)
                 state.withLock { state in
                     state.waiting.append(call)
                     state.arrived = (state.arrived.bytes + call.bytes, state.arrived.writes + writes.count)
                 }
-                start()
+                proposeIfDue()
                 if Task.isCancelled { cancel(call) }
             }
         } onCancel: {
@@ -90,24 +90,26 @@ final class SharedAppends: Sendable {
                     "The task was cancelled while the append was in flight. Retry it: writes that carry your own "
                     + "identities are deduplicated."
             )
-        call.end(.failure(error))
+        call.complete(with: .failure(error))
     }
 
     /// Proposes the waiting appends as one command, unless it should wait for more appends or for a command in flight.
-    private func start() {
+    private func proposeIfDue() {
         let now = System.monotonicNanoseconds
         let calls = state.withLock { state -> [SharedAppend] in
-            guard state.underWay < Self.commandsMax, let first = state.waiting.first else { return [] }
+            guard state.commandsInFlight < Self.commandsMax, let first = state.waiting.first else { return [] }
             let isFull = state.arrived.bytes >= Self.bytesMax || state.arrived.writes >= Self.writesMax
             guard isFull || state.waiting.count >= state.linger.calls || now >= state.linger.until else { return [] }
-            guard state.underWay == 0 || isFull || now > state.sentAt + Self.slowNanoseconds else { return [] }
-            (state.underWay, state.sentAt, state.arrived) = (state.underWay + 1, now, (0, 0))
+            guard state.commandsInFlight == 0 || isFull || now > state.sentAt + Self.pipelineAfterNanoseconds else {
+                return []
+            }
+            (state.commandsInFlight, state.sentAt, state.arrived) = (state.commandsInFlight + 1, now, (0, 0))
             return state.takeGroup(for: first.target)
         }
         guard !calls.isEmpty else { return }
         // Propose in a separate task, so that cancelling one caller does not cancel the appends of the other callers.
         Task.here {
-            let outcome = await self.outcome(of: calls.flatMap(\.writes), calls[0].target)
+            let outcome = await self.propose(calls.flatMap(\.writes), to: calls[0].target)
             self.linger(for: calls.count, sentAt: now)
             await self.complete(calls, with: outcome)
         }
@@ -118,18 +120,21 @@ final class SharedAppends: Sendable {
         let now = System.monotonicNanoseconds
         let nanoseconds = min(Self.lingerNanosecondsMax, now - sentAt)
         let expected = state.withLock { state in
-            assert((1...Self.commandsMax).contains(state.underWay), "\(state.underWay) commands are in flight")
-            state.underWay -= 1
+            assert(
+                (1...Self.commandsMax).contains(state.commandsInFlight),
+                "\(state.commandsInFlight) commands are in flight"
+            )
+            state.commandsInFlight -= 1
             state.linger = (state.waiting.count + count, now + nanoseconds)
             return state.linger.calls
         }
         // If the waiting appends already fill a command, propose it now instead of waiting for more to join it.
-        start()
+        proposeIfDue()
         // A single expected append needs no timer, because it is proposed as soon as it arrives.
         guard expected > 1 else { return }
         Task {
             try? await Task.sleep(for: .nanoseconds(nanoseconds), clock: .suspending)
-            start()
+            proposeIfDue()
         }
     }
 
@@ -137,18 +142,18 @@ final class SharedAppends: Sendable {
         let target = calls[0].target
         switch outcome {
         case .success(let receipts):
-            let shares = receipts.map { $0.shares(of: calls.map(\.writes.count)) }
-            for (index, call) in calls.enumerated() { call.end(.success(shares.map { $0[index] })) }
-        case .failure(let error) where calls.count > 1 && error.isOfOneCall:
+            let shares = receipts.map { $0.split(byWriteCounts: calls.map(\.writes.count)) }
+            for (index, call) in calls.enumerated() { call.complete(with: .success(shares.map { $0[index] })) }
+        case .failure(let error) where calls.count > 1 && error.mayConcernOnlyOneCall:
             // Nothing was queued. Send each call alone, so that only the calls with bad writes fail.
             await withDiscardingTaskGroup { group in
-                for call in calls { group.addTask { call.end(await self.outcome(of: call.writes, target)) } }
+                for call in calls { group.addTask { call.complete(with: await self.propose(call.writes, to: target)) } }
             }
-        case .failure: for call in calls { call.end(outcome) }
+        case .failure: for call in calls { call.complete(with: outcome) }
         }
     }
 
-    private func outcome(of writes: [OutstandingWrite], _ target: Target) async -> Outcome {
+    private func propose(_ writes: [OutstandingWrite], to target: Target) async -> Outcome {
         do throws(HoldfastError) { return .success(try await send(writes, target)) } catch { return .failure(error) }
     }
 }
@@ -189,12 +194,12 @@ private final class SharedAppend: Sendable {
         bytes = writes.reduce(0) { $0 + $1.rawBytes }
     }
 
-    func wait(_ continuation: CheckedContinuation<SharedAppends.Outcome, Never>) {
+    func setContinuation(_ continuation: CheckedContinuation<SharedAppends.Outcome, Never>) {
         waiting.withLock { $0 = continuation }
     }
 
     /// Resumes the caller with its outcome; does nothing if the call was cancelled before.
-    func end(_ outcome: SharedAppends.Outcome) {
+    func complete(with outcome: SharedAppends.Outcome) {
         let caller = waiting.withLock { waiting in
             defer { waiting = nil }
             return waiting
@@ -205,7 +210,7 @@ private final class SharedAppend: Sendable {
 
 extension HoldfastError {
     /// Whether a single append in a shared command can cause this error, so that the other appends may succeed alone.
-    fileprivate var isOfOneCall: Bool {
+    fileprivate var mayConcernOnlyOneCall: Bool {
         [.full, .tooLarge, .identityConflict, .identityBelowFloor].contains(code)
     }
 }
@@ -214,7 +219,7 @@ extension AppendReceipt {
     /// Splits the receipt among the calls of a command; `counts` has the number of writes of each call.
     ///
     /// Only the last call gets the number of dropped entries and the events.
-    fileprivate func shares(of counts: [Int]) -> [AppendReceipt] {
+    fileprivate func split(byWriteCounts counts: [Int]) -> [AppendReceipt] {
         var shares: [AppendReceipt] = []
         var (start, position) = (0, positions.lowerBound)
         var rest = duplicates[...]

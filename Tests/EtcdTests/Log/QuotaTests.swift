@@ -79,7 +79,13 @@ struct QuotaTests {
         )
         let session = try await replica.openSession()
         let id = ProposalID(session: session, sequence: 1)
-        let command = ReplicatedController.command(appending: Self.writes(1..<2, 64), to: ["eu"], nil, machine.time, 0)
+        let command = ReplicatedController.command(
+            appending: Self.writes(1..<2, 64),
+            to: ["eu"],
+            ifEpoch: nil,
+            now: machine.time,
+            level: 0
+        )
         let first = try await replica.propose(command, as: id, respondedBelow: 1)
 
         var (proposed, next) = (0, 2 as UInt64)

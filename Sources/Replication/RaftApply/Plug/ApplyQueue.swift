@@ -15,16 +15,16 @@ final class ApplyQueue: Sendable {
         var bytes = 0
         /// The pending pause requests, each with the number of queued entries that must be applied before it.
         var pauses: [(after: Int, waiting: CheckedContinuation<CheckedContinuation<Void, Never>?, Never>)] = []
-        var last: UInt64 = 0
+        var lastIndex: UInt64 = 0
         var reader: CheckedContinuation<Step?, Never>?
-        /// The number of engine threads that are blocked in `put` because the queue is full.
-        var blocked = 0
-        var isEnded = false
+        /// The number of engine threads that are blocked in `enqueue` because the queue is full.
+        var blockedThreads = 0
+        var isClosed = false
         /// Whether the entries must be applied now, instead of waiting for more.
         var isDue = false
         var hasTimer = false
         /// The highest index for which a read has waited.
-        var awaited: UInt64 = 0
+        var awaitedIndex: UInt64 = 0
 
         /// Removes the next step; nil if there is none.
         mutating func next() -> Step? {
@@ -40,26 +40,26 @@ final class ApplyQueue: Sendable {
         }
 
         /// Returns the number of blocked engine threads to wake, and resets the count; 0 while the queue is still full.
-        mutating func takeBlocked() -> Int {
+        mutating func takeThreadsToWake() -> Int {
             guard bytes < ApplyQueue.bytesMax else { return 0 }
-            defer { blocked = 0 }
-            return blocked
+            defer { blockedThreads = 0 }
+            return blockedThreads
         }
     }
 
-    /// The size of the backlog, in bytes, at which `put` blocks the engine to apply backpressure.
+    /// The size of the backlog, in bytes, at which `enqueue` blocks the engine to apply backpressure.
     static let bytesMax = 32 << 20
     /// The total size at which entries stop waiting for more.
     private static let lingerBytesMax = 1 << 20
     /// The queue on which the entries are applied.
-    let thread = DispatchQueue(label: "holdfast.plug")
+    let dispatchQueue = DispatchQueue(label: "holdfast.plug")
     private let state = Lock(State())
-    private let room = DispatchSemaphore(value: 0)
+    private let spaceAvailable = DispatchSemaphore(value: 0)
 
     /// The highest index that the engine has delivered.
-    var last: UInt64 { state.withLock { $0.last } }
+    var lastIndex: UInt64 { state.withLock { $0.lastIndex } }
 
-    var isEnded: Bool { state.withLock { $0.isEnded } }
+    var isClosed: Bool { state.withLock { $0.isClosed } }
 
     /// The total size of the queued entries, in bytes.
     var bytes: Int { state.withLock { $0.bytes } }
@@ -68,33 +68,33 @@ final class ApplyQueue: Sendable {
     ///
     /// The entry waits for up to `lingerMilliseconds`, so that it is applied together with later ones. A thread switch
     /// and a transaction cost far more than a write, and writes that share a frame compress better.
-    func put(_ entry: LogEntry, lingerMilliseconds: Int = 0) {
+    func enqueue(_ entry: LogEntry, lingerMilliseconds: Int = 0) {
         while true {
             var startsTimer = false
             let isBlocked = state.withLock { state in
-                state.last = max(state.last, entry.index)
+                state.lastIndex = max(state.lastIndex, entry.index)
                 // Dropping the entry is safe: once the queue has ended, every snapshot fails, so the engine never
                 // truncates the entry from its log.
-                guard !state.isEnded else { return false }
+                guard !state.isClosed else { return false }
                 guard state.bytes < Self.bytesMax else {
-                    state.blocked += 1
+                    state.blockedThreads += 1
                     return true
                 }
                 state.entries.append(entry)
                 state.bytes += entry.command.count
-                let canWait = lingerMilliseconds > 0 && entry.index > state.awaited
+                let canWait = lingerMilliseconds > 0 && entry.index > state.awaitedIndex
                 state.isDue = state.isDue || !canWait || state.bytes >= Self.lingerBytesMax
                 if !state.isDue { startsTimer = !exchange(&state.hasTimer, with: true) }
                 return false
             }
             if startsTimer {
-                thread.asyncAfter(deadline: .now() + .milliseconds(lingerMilliseconds)) {
+                dispatchQueue.asyncAfter(deadline: .now() + .milliseconds(lingerMilliseconds)) {
                     self.state.withLock { $0.hasTimer = false }
                     self.flush()
                 }
             }
-            guard isBlocked else { return wake() }
-            room.wait()
+            guard isBlocked else { return wakeApplyLoop() }
+            spaceAvailable.wait()
         }
     }
 
@@ -102,9 +102,9 @@ final class ApplyQueue: Sendable {
     func flush(through index: UInt64 = 0) {
         state.withLock { state in
             state.isDue = !state.entries.isEmpty
-            state.awaited = max(state.awaited, index)
+            state.awaitedIndex = max(state.awaitedIndex, index)
         }
-        wake()
+        wakeApplyLoop()
     }
 
     /// Waits until all entries delivered so far are applied, and then pauses the apply loop.
@@ -114,10 +114,10 @@ final class ApplyQueue: Sendable {
     func pause() async -> CheckedContinuation<Void, Never>? {
         await withCheckedContinuation { waiting in
             let isEnded = state.withLock { state in
-                if !state.isEnded { state.pauses.append((state.entries.count, waiting)) }
-                return state.isEnded
+                if !state.isClosed { state.pauses.append((state.entries.count, waiting)) }
+                return state.isClosed
             }
-            if isEnded { waiting.resume(returning: nil) } else { wake() }
+            if isEnded { waiting.resume(returning: nil) } else { wakeApplyLoop() }
         }
     }
 
@@ -127,7 +127,7 @@ final class ApplyQueue: Sendable {
     }
 
     /// Resumes the apply loop with the next batch or pause request, if the loop is waiting in `next()`.
-    private func wake() {
+    private func wakeApplyLoop() {
         let (reader, step) = state.withLock { state -> (CheckedContinuation<Step?, Never>?, Step?) in
             guard let reader = state.reader, let step = state.next() else { return (nil, nil) }
             state.reader = nil
@@ -143,27 +143,27 @@ final class ApplyQueue: Sendable {
                 let (step, isEnded, blocked) = state.withLock { state in
                     let step = state.next()
                     precondition(state.reader == nil, "two tasks apply the entries of one plug")
-                    if step == nil, !state.isEnded { state.reader = reader }
-                    return (step, state.isEnded, state.takeBlocked())
+                    if step == nil, !state.isClosed { state.reader = reader }
+                    return (step, state.isClosed, state.takeThreadsToWake())
                 }
-                for _ in 0..<blocked { room.signal() }
+                for _ in 0..<blocked { spaceAvailable.signal() }
                 if step != nil || isEnded { reader.resume(returning: step) }
             }
         } onCancel: {
-            end()
+            close()
         }
     }
 
     /// Discards the queued entries and all future ones, and wakes every waiter.
-    func end() {
+    func close() {
         let before = state.withLock { state in
             let before = state
             state = State()
-            (state.last, state.isEnded) = (before.last, true)
+            (state.lastIndex, state.isClosed) = (before.lastIndex, true)
             return before
         }
         before.reader?.resume(returning: nil)
         for pause in before.pauses { pause.waiting.resume(returning: nil) }
-        for _ in 0..<before.blocked { room.signal() }
+        for _ in 0..<before.blockedThreads { spaceAvailable.signal() }
     }
 }

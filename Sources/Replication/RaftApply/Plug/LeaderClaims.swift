@@ -39,7 +39,7 @@ struct LeaderClaims: Sendable {
     }
 
     /// Records that another member leads, or may lead, as of `index`.
-    mutating func yield(at index: UInt64, now: Int64) {
+    mutating func recordOtherLeader(at index: UInt64, now: Int64) {
         add(of: Self.otherProcess, at: index, after: nil, term: nil, now: now)
     }
 }

@@ -14,18 +14,24 @@ extension SessionID {
 
 extension Replica {
     /// Expires the sessions of all leaders that preceded the owner of `session`.
-    func endLeaders(before session: SessionID) async throws(HoldfastError) {
+    func fenceLeaders(before session: SessionID) async throws(HoldfastError) {
         try await wait(for: .index(session.index))
         let open = try await stateMachine.leaderSessions()
-        for earlier in open where earlier.index < session.index { try await end(earlier) }
+        for earlier in open where earlier.index < session.index { try await expireSession(earlier) }
     }
 
-    private func end(_ session: SessionID) async throws(HoldfastError) {
+    private func expireSession(_ session: SessionID) async throws(HoldfastError) {
         let id = ProposalID(session: session, sequence: 1)
         do throws(HoldfastError) {
             // The command only serves to raise the session's low-water mark, `respondedBelow`, to its maximum. That
             // expires every command of the session, including this one, so `sessionExpired` means success.
-            _ = try await send(CommandEnvelope.checkDigest, [], id, .max, nil)
+            _ = try await propose(
+                kind: CommandEnvelope.checkDigest,
+                payload: [],
+                as: id,
+                respondedBelow: .max,
+                while: nil
+            )
         } catch {
             if error.code != .sessionExpired { throw error }
         }

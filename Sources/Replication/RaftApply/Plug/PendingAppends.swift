@@ -60,7 +60,7 @@ final class PendingAppends: Sendable {
             "Other writes were already appended at index \(entry.index), so these were not queued. Pass all writes of "
                 + "an entry in one call, and resynchronise their regions."
         )
-        log(error.message)
+        logFailure(error.message)
         throw error
     }
 
@@ -75,17 +75,17 @@ final class PendingAppends: Sendable {
     }
 
     /// Removes the applied appends from the pending ones, and logs the writes that could not be queued.
-    func applied(_ published: ReplicaHolder.Published, after before: ReplicaHolder.Published) {
+    func removeApplied(_ published: ReplicaHolder.Published, after before: ReplicaHolder.Published) {
         state.withLock { $0.remove(through: published.applied.lastCommandIndex) }
         guard published.unqueued != before.unqueued else { return }
         let new = published.unqueued.filter { !before.unqueued.contains($0) }
-        if !new.isEmpty { log(new.map(\.description).joined(separator: "; ")) }
+        if !new.isEmpty { logFailure(new.map(\.description).joined(separator: "; ")) }
     }
 
     /// Forgets all appends, because a snapshot has replaced the state.
     func reset() { state.withLock { $0 = State() } }
 
-    private func log(_ cause: String) {
+    private func logFailure(_ cause: String) {
         guard let unlogged = failures.admit() else { return }
         logger.error(
             "Committed writes could not be queued",

@@ -24,12 +24,11 @@ final class PluggedEngine: ConsensusEngine {
         var reports: [String: (report: MemberReport, at: Int64)] = [:]
         var steady: SteadyClock
         var claims: LeaderClaims
-        /// Whether this member is doing the leader's work.
-        var isWorking = false
+        var isDoingLeaderWork = false
         /// When the engine last delivered an entry of this process, which shows that it can write and read the log.
         var confirmedAt: Int64?
         /// This process's proposals that the engine has not delivered yet, keyed by the hash of their bytes.
-        var expected: [Hash128: AsyncStream<IndexResult>.Continuation] = [:]
+        var pendingProposals: [Hash128: AsyncStream<IndexResult>.Continuation] = [:]
         /// When `forceCommit` last proposed a no-op, in milliseconds of the monotonic clock.
         var commitForcedAt: Int64 = 0
     }
@@ -37,16 +36,16 @@ final class PluggedEngine: ConsensusEngine {
     private typealias IndexResult = Result<UInt64, any Error>
 
     /// How long a member may go without reporting before it is considered removed.
-    private static let goneMilliseconds: Int64 = 600_000
+    private static let memberExpiryMilliseconds: Int64 = 600_000
     /// The number of maintenance rounds for which a leadership claim is valid; the leader renews it in every round.
     private static let claimRounds: Int64 = 5
 
-    let handed = ApplyQueue()
+    let applyQueue = ApplyQueue()
     /// The log index of the first command that this member received, if it started with an empty store.
     ///
     /// Until that command, it is the index of the latest entry. It is reset to nil when a snapshot is restored.
-    /// `checkBegin` uses it to detect that earlier entries are missing.
-    let begin = Lock<UInt64?>(nil)
+    /// `checkNoEntriesSkipped` uses it to detect that earlier entries are missing.
+    let firstIndex = Lock<UInt64?>(nil)
     /// The lowest index at which any member has reported a command.
     let firstReportedCommand = Lock<UInt64>(.max)
     /// The highest index that the apply loop has finished with, whether or not that entry was a command.
@@ -72,7 +71,7 @@ final class PluggedEngine: ConsensusEngine {
     func close() {
         let waiting = state.withLock { state in
             (state.connection, state.isClosed) = (nil, true)
-            return Array(state.expected.values)
+            return Array(state.pendingProposals.values)
         }
         for continuation in waiting { continuation.finish() }
     }
@@ -83,8 +82,10 @@ final class PluggedEngine: ConsensusEngine {
         -> UInt64
     {
         // This check may be stale. That is safe, because a new leader expires this command's session in the log.
-        guard leadership == nil || leads else { throw Self.error(.notLeader, "another member is the leader") }
-        return try await send(command)
+        guard leadership == nil || holdsLeadership else {
+            throw Self.engineError(.notLeader, "another member is the leader")
+        }
+        return try await proposeAndWait(command)
     }
 
     /// Returns a read index, retrying while the engine elects a leader, which is safe because a read has no effects.
@@ -93,7 +94,7 @@ final class PluggedEngine: ConsensusEngine {
         var wait = Backoff()
         while true {
             do throws(HoldfastError) {
-                return try await read()
+                return try await requestReadIndex()
             } catch {
                 guard error.isOutage else { throw error }
                 // A member that has stopped applies no more entries, so no retry could confirm the read.
@@ -106,36 +107,38 @@ final class PluggedEngine: ConsensusEngine {
         }
     }
 
-    private func read() async throws(HoldfastError) -> UInt64 {
+    private func requestReadIndex() async throws(HoldfastError) -> UInt64 {
         guard let connection = state.withLock({ $0.connection }), let readIndex = connection.readIndex else {
-            return try await send(Self.read())
+            return try await proposeAndWait(Self.barrierNote())
         }
         let index = try await waitForIndex { $0.yield(.success(try await readIndex())) }
-        if handed.last < index { Task { await forceCommit(connection) { self.handed.last < index } } }
+        if applyQueue.lastIndex < index { Task { await forceCommit(connection) { self.applyQueue.lastIndex < index } } }
         return index
     }
 
-    private static func read() -> Note { .read(UInt64.random(in: 0...(.max))) }
+    private static func barrierNote() -> Note { .read(UInt64.random(in: 0...(.max))) }
 
     @discardableResult
-    private func send(_ note: Note) async throws(HoldfastError) -> UInt64 { try await send(note.encoded()) }
+    private func proposeAndWait(_ note: Note) async throws(HoldfastError) -> UInt64 {
+        try await proposeAndWait(note.encoded())
+    }
 
     /// Proposes an entry, and returns its index once the engine has delivered it.
-    private func send(_ entry: [UInt8]) async throws(HoldfastError) -> UInt64 {
+    private func proposeAndWait(_ entry: [UInt8]) async throws(HoldfastError) -> UInt64 {
         guard let connection = state.withLock({ $0.connection }) else {
             if state.withLock({ $0.isClosed }) { throw stateMachine.failure ?? .plugClosed }
-            throw Self.error(.logUnavailable, "the plug is not connected to it. Call 'connect'")
+            throw Self.engineError(.logUnavailable, "the plug is not connected to it. Call 'connect'")
         }
         let (before, key) = (stateMachine.lastCommandIndex, XXH3.hash128(entry.span))
-        defer { state.withLock { $0.expected[key] = nil } }
+        defer { state.withLock { $0.pendingProposals[key] = nil } }
         let index = try await waitForIndex { continuation in
-            self.state.withLock { $0.expected[key] = continuation }
+            self.state.withLock { $0.pendingProposals[key] = continuation }
             try await connection.propose(entry)
-            await self.forceCommit(connection) { self.state.withLock { $0.expected[key] != nil } }
+            await self.forceCommit(connection) { self.state.withLock { $0.pendingProposals[key] != nil } }
         }
         guard index > before else {
             throw stateMachine.stop(
-                Self.error(
+                Self.engineError(
                     .logWentBack,
                     "a new entry has index \(index), but \(before) was applied before. The engine's log was created again, "
                         + "or restored from an older state. Nothing was changed. If that was intended, remove this "
@@ -160,13 +163,13 @@ final class PluggedEngine: ConsensusEngine {
                 state.commitForcedAt = now
                 return true
             }
-            if isDue { try? await connection.propose(Self.read().encoded()) }
+            if isDue { try? await connection.propose(Self.barrierNote().encoded()) }
             pause *= 2
         }
     }
 
     /// How long to wait for the engine before a proposal is considered lost, so that the caller retries it.
-    private static let lostMilliseconds: Int64 = 2500
+    private static let proposalTimeoutMilliseconds: Int64 = 2500
 
     /// Waits for a response from the engine, with a timeout because the response may never arrive.
     private func waitForIndex(
@@ -177,7 +180,9 @@ final class PluggedEngine: ConsensusEngine {
             do { try await body(continuation) } catch { continuation.yield(.failure(error)) }
         }
         let timer = Task { [source, options] in
-            try await source.sleep(milliseconds: min(Self.lostMilliseconds, options.proposalMilliseconds / 4))
+            try await source.sleep(
+                milliseconds: min(Self.proposalTimeoutMilliseconds, options.proposalMilliseconds / 4)
+            )
             continuation.finish()
         }
         defer {
@@ -188,14 +193,14 @@ final class PluggedEngine: ConsensusEngine {
             switch result {
             case .success(let index): return index
             case .failure(let error as HoldfastError) where [.notLeader, .logUnavailable].contains(error.code):
-                throw Self.error(.logUnavailable, error.message)
-            case .failure(let error): throw Self.error(.outcomeUnknown, "\(error)")
+                throw Self.engineError(.logUnavailable, error.message)
+            case .failure(let error): throw Self.engineError(.outcomeUnknown, "\(error)")
             }
         }
-        throw Self.error(.outcomeUnknown, "it did not deliver the entry in time")
+        throw Self.engineError(.outcomeUnknown, "it did not deliver the entry in time")
     }
 
-    private static func error(_ code: HoldfastError.Code, _ what: String) -> HoldfastError {
+    private static func engineError(_ code: HoldfastError.Code, _ what: String) -> HoldfastError {
         HoldfastError(code: code, message: "The engine: \(what).")
     }
 
@@ -207,26 +212,26 @@ final class PluggedEngine: ConsensusEngine {
     /// members' reports and claims.
     func deliver(_ entry: LogEntry) {
         let isNote = entry.command.first == 0
-        if isNote { take(entry) }
-        resolve(entry)
-        handed.put(isNote ? LogEntry(index: entry.index, command: []) : entry)
+        if isNote { applyNote(entry) }
+        resolveProposal(of: entry)
+        applyQueue.enqueue(isNote ? LogEntry(index: entry.index, command: []) : entry)
     }
 
     /// Records that a snapshot has replaced the entries through `index`.
-    func skip(through index: UInt64) {
-        begin.withLock { $0 = nil }
+    func snapshotInstalled(through index: UInt64) {
+        firstIndex.withLock { $0 = nil }
         processedIndex.withLock { $0 = 0 }
         appends.reset()
         // Those entries may have included claims, which void any claim that this member proposed without seeing them.
-        state.withLock { $0.claims.yield(at: index, now: source.elapsedMilliseconds) }
+        state.withLock { $0.claims.recordOtherLeader(at: index, now: source.elapsedMilliseconds) }
     }
 
     /// Gives the caller that is waiting for this entry the log index at which it was committed.
-    private func resolve(_ entry: LogEntry) {
-        guard state.withLock({ !$0.expected.isEmpty }) else { return }
+    private func resolveProposal(of entry: LogEntry) {
+        guard state.withLock({ !$0.pendingProposals.isEmpty }) else { return }
         let key = XXH3.hash128(entry.command.span)
         let waiting = state.withLock { state in
-            let waiting = state.expected.removeValue(forKey: key)
+            let waiting = state.pendingProposals.removeValue(forKey: key)
             if waiting != nil { state.confirmedAt = source.elapsedMilliseconds }
             return waiting
         }
@@ -234,7 +239,7 @@ final class PluggedEngine: ConsensusEngine {
     }
 
     /// Applies a note, such as a member's report or a leadership claim, to this member's in-memory state.
-    private func take(_ entry: LogEntry) {
+    private func applyNote(_ entry: LogEntry) {
         guard let note = decodeNote(entry) else { return }
         let now = source.elapsedMilliseconds
         state.withLock { state in
@@ -248,7 +253,7 @@ final class PluggedEngine: ConsensusEngine {
                 }
                 // A member of an earlier version does not report whether it leads. If the engine names leaders, it may.
                 guard leads ?? (state.connection?.isLeading != nil) else { return }
-                state.claims.yield(at: entry.index, now: now)
+                state.claims.recordOtherLeader(at: entry.index, now: now)
             case .forget(let member): state.reports[member] = nil
             case .lead(let process, let previous, let term):
                 state.claims.add(of: process, at: entry.index, after: previous, term: term, now: now)
@@ -281,14 +286,14 @@ final class PluggedEngine: ConsensusEngine {
     // MARK: Reports
 
     func report(_ member: MemberReport) async throws(HoldfastError) {
-        try await send(.report(member, leads: isNamed && state.withLock { $0.isWorking }))
+        try await proposeAndWait(.report(member, leads: isEngineLeader && state.withLock { $0.isDoingLeaderWork }))
     }
 
-    func forget(member: String) async throws(HoldfastError) { try await send(.forget(member)) }
+    func forget(member: String) async throws(HoldfastError) { try await proposeAndWait(.forget(member)) }
 
     func members() async -> [MemberReport] {
         state.withLock { state in
-            let oldest = state.steady.advance(to: source.elapsedMilliseconds) - Self.goneMilliseconds
+            let oldest = state.steady.advance(to: source.elapsedMilliseconds) - Self.memberExpiryMilliseconds
             state.reports = state.reports.filter { $0.value.at > oldest }
             return state.reports.values.map(\.report).sorted { $0.member < $1.member }
         }
@@ -296,18 +301,16 @@ final class PluggedEngine: ConsensusEngine {
 
     // MARK: Leadership
 
-    /// Whether the engine names this member as its leader.
-    private var isNamed: Bool { state.withLock { $0.connection?.isLeading }?() ?? false }
+    private var isEngineLeader: Bool { state.withLock { $0.connection?.isLeading }?() ?? false }
 
     /// Whether this member believes that it is the leader.
-    private var leads: Bool {
-        if isNamed { return state.withLock { $0.confirmedAt }.map(isRecent) ?? false }
+    private var holdsLeadership: Bool {
+        if isEngineLeader { return state.withLock { $0.confirmedAt }.map(isClaimValid) ?? false }
         let claims = state.withLock { $0.claims }
-        return claims.process == process && isRecent(claims.seenAt)
+        return claims.process == process && isClaimValid(seenAt: claims.seenAt)
     }
 
-    /// Whether a claim that was seen at `time` is still valid.
-    private func isRecent(_ time: Int64) -> Bool {
+    private func isClaimValid(seenAt time: Int64) -> Bool {
         let hasNamedLeader = state.withLock { $0.connection?.isLeading != nil }
         // Short rounds must not take the work away from the engine's leader whenever it is busy for a moment.
         let round = max(options.maintenanceMilliseconds, hasNamedLeader ? 1000 : 0)
@@ -317,30 +320,32 @@ final class PluggedEngine: ConsensusEngine {
     /// Proposes a claim that follows `claims`; a leader passes the term that it renews.
     ///
     /// The reports of a member that the engine names serve as its claims.
-    private func claim(following claims: LeaderClaims, term: UInt64? = nil) async {
-        guard !isNamed else { return }
+    private func proposeClaim(following claims: LeaderClaims, term: UInt64? = nil) async {
+        guard !isEngineLeader else { return }
         // Ignore a failure: the loops in `lead(as:_:)` repeat the claim.
-        _ = try? await send(.lead(process, after: claims.index, term: term))
+        _ = try? await proposeAndWait(.lead(process, after: claims.index, term: term))
     }
 
     func lead(as member: String, _ body: @escaping @Sendable (Leadership) async throws -> Void) async throws {
         let round = options.maintenanceMilliseconds
-        while !leads {
+        while !holdsLeadership {
             let claims = state.withLock { $0.claims }
-            if !isRecent(claims.seenAt) { await claim(following: claims) }
+            if !isClaimValid(seenAt: claims.seenAt) { await proposeClaim(following: claims) }
             try await source.sleep(milliseconds: Int64.random(in: round / 8...round / 4))
         }
-        state.withLock { $0.isWorking = true }
-        defer { state.withLock { $0.isWorking = false } }
+        state.withLock { $0.isDoingLeaderWork = true }
+        defer { state.withLock { $0.isDoingLeaderWork = false } }
         try await withThrowingTaskGroup { group in
             group.addTask { try await body(Leadership(member: member, token: [])) }
             group.addTask {
                 // A substitute may be leading. Make it stop now, or each would keep expiring the other's session.
-                if self.isNamed { _ = try? await self.send(.lead(LeaderClaims.otherProcess, after: nil, term: nil)) }
-                while self.leads {
+                if self.isEngineLeader {
+                    _ = try? await self.proposeAndWait(.lead(LeaderClaims.otherProcess, after: nil, term: nil))
+                }
+                while self.holdsLeadership {
                     try await self.source.sleep(milliseconds: round / 2)
                     let claims = self.state.withLock { $0.claims }
-                    if claims.process == self.process { await self.claim(following: claims, term: claims.term) }
+                    if claims.process == self.process { await self.proposeClaim(following: claims, term: claims.term) }
                 }
             }
             try await group.next()

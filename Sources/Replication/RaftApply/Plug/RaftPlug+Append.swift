@@ -31,8 +31,8 @@ extension RaftPlug {
         try state.capacity.check(writes, to: regions, after: pending, now: now)
         let added = UInt64(regions.count) * QueueCapacity.Usage(writes).bytes
         try replica.checkRoomForAppend(of: pending.values.reduce(added) { $0 + $1.bytes })
-        // The log's time may still have to jump over an outage, which would make the writes expire at once. A wall clock
-        // that is ahead only makes them expire late.
+        // The log's time may still have to jump over an outage, which would make the writes expire at once. A wall
+        // clock that is ahead only makes them expire late.
         return max(now, Timestamp(milliseconds: replica.clock.source.wallMilliseconds))
     }
 
@@ -44,9 +44,9 @@ extension RaftPlug {
     /// the last snapshot or after ``durableIndex``, even if your own state has them.
     ///
     /// The writes get consecutive identities. They are queued even beyond a limit whose policy is `reject`, so call
-    /// ``checkAppend(_:to:)`` before you propose the entry. A write that is too large, or whose region is not configured,
-    /// is logged and shown in the health report, and the region is marked as needing a resynchronisation. The entry's
-    /// other writes and regions are not affected.
+    /// ``checkAppend(_:to:)`` before you propose the entry. A write that is too large, or whose region is not
+    /// configured, is logged and shown in the health report, and the region is marked as needing a resynchronisation.
+    /// The entry's other writes and regions are not affected.
     ///
     /// Like ``apply(_:at:)``, the call returns before the writes are queued, and blocks while 32 MiB are waiting.
     ///
@@ -76,6 +76,6 @@ extension RaftPlug {
             try engine.appends.add(append, as: entry)
         }
         // The leader's delay adds to that of each delivery. A follower is in no hurry, because a read ends its wait.
-        engine.handed.put(entry, lingerMilliseconds: replica.isLeading ? 10 : 100)
+        engine.applyQueue.enqueue(entry, lingerMilliseconds: replica.isLeading ? 10 : 100)
     }
 }

@@ -48,8 +48,15 @@ public final class RaftPlug: Sendable {
         let engine = PluggedEngine(stateMachine, options, time)
         // A callback may block a thread of Swift's cooperative pool until entries are applied. To avoid a deadlock, the
         // plug applies them on its own queue.
-        let thread = engine.handed.thread
-        let replica = Replica(stateMachine, engine, .callbacks(engine), options, whileLeading, time)
+        let thread = engine.applyQueue.dispatchQueue
+        let replica = Replica(
+            stateMachine: stateMachine,
+            engine: engine,
+            source: .callbacks(engine),
+            options: options,
+            whileLeading: whileLeading,
+            time: time
+        )
         (self.engine, self.replica) = (engine, replica)
         running = Task(executorPreference: HandedExecutor { thread.async(execute: $0) }) {
             // Ignore the error here: it is also stored in `stateMachine.failure`, from which later calls throw it.
@@ -82,8 +89,8 @@ public final class RaftPlug: Sendable {
     /// Deliver entries in log order. Omit those of the engine and of the application, or pass them as empty entries,
     /// which only advance ``durableIndex``. The call returns before the entry is applied, but blocks while 32 MiB of
     /// entries are waiting to be applied. The newest entries may be in memory only, so after a restart the engine must
-    /// redeliver everything after its last snapshot, or after ``durableIndex``. If the member has stopped, the call does
-    /// nothing, and every snapshot fails.
+    /// redeliver everything after its last snapshot, or after ``durableIndex``. If the member has stopped, the call
+    /// does nothing, and every snapshot fails.
     public func apply(_ entry: some Sequence<UInt8>, at index: UInt64) {
         engine.deliver(LogEntry(index: index, command: Array(entry)))
     }
@@ -101,8 +108,8 @@ public final class RaftPlug: Sendable {
     ///
     /// - Throws: `HoldfastError`, with `full`, `ioFailed`, `closed`, or the reason why the member has stopped.
     public func sync() throws(HoldfastError) {
-        try wait { () async throws(HoldfastError) in
-            _ = try await self.applyDelivered()
+        try runBlocking { () async throws(HoldfastError) in
+            _ = try await self.waitUntilDeliveredIsApplied()
             _ = try await self.replica.stateMachine.sync()
         }
     }
@@ -117,8 +124,8 @@ public final class RaftPlug: Sendable {
     /// - Throws: `HoldfastError`, with the reason why the member has stopped, `closed`, `damaged`, `full` or
     ///   `ioFailed`. Then the engine must keep its entries.
     public func snapshot(to path: String) throws(HoldfastError) {
-        try wait { () async throws(HoldfastError) in
-            let processed = try await self.applyDelivered()
+        try runBlocking { () async throws(HoldfastError) in
+            let processed = try await self.waitUntilDeliveredIsApplied()
             let stateMachine = self.replica.stateMachine
             let scratch = path + ".new"
             try Self.removeLeftovers(of: scratch)
@@ -156,15 +163,15 @@ public final class RaftPlug: Sendable {
     /// Installs a snapshot from any member; has no effect if the local state is at least as recent.
     ///
     /// The snapshot is verified, and then replaces the state atomically. The engine may redeliver entries that the
-    /// snapshot includes; they are skipped. To go back to an older snapshot, or to start a new cluster from one, restore
-    /// the result of ``copyForRollback(_:to:epochSeen:)`` instead.
+    /// snapshot includes; they are skipped. To go back to an older snapshot, or to start a new cluster from one,
+    /// restore the result of ``copyForRollback(_:to:epochSeen:)`` instead.
     ///
     /// - Throws: `HoldfastError`, with `damaged` if the file is incomplete or modified, `logWentBack` if it belongs to
     ///   another log, `needsSnapshot` if this member wrote it from a state that had diverged, `formatTooNew`, `full`,
     ///   `ioFailed`, `closed`, or the reason why the member has stopped. The state is then unchanged.
     public func restore(from path: String) throws(HoldfastError) {
-        try wait { () async throws(HoldfastError) in
-            let pause = try await self.pause()
+        try runBlocking { () async throws(HoldfastError) in
+            let pause = try await self.pauseApplyLoop()
             defer { pause.resume() }
             try await self.replica.restore(from: path, deliveredBy: self.engine)
         }
@@ -181,24 +188,24 @@ public final class RaftPlug: Sendable {
     }
 
     /// Waits until the store covers every delivered entry, and returns the index through which it does.
-    private func applyDelivered() async throws(HoldfastError) -> UInt64 {
-        let pause = try await pause()
+    private func waitUntilDeliveredIsApplied() async throws(HoldfastError) -> UInt64 {
+        let pause = try await pauseApplyLoop()
         defer { pause.resume() }
         return try await replica.storeProcessedIndex(of: engine)
     }
 
     /// Waits until every delivered entry is applied, then pauses the apply loop until the caller resumes the returned
     /// continuation.
-    private func pause() async throws(HoldfastError) -> CheckedContinuation<Void, Never> {
-        while !engine.handed.isEnded {
+    private func pauseApplyLoop() async throws(HoldfastError) -> CheckedContinuation<Void, Never> {
+        while !engine.applyQueue.isClosed {
             try replica.checkNotWaitingForSpace()
-            if let pause = await engine.handed.pause() { return pause }
+            if let pause = await engine.applyQueue.pause() { return pause }
         }
         throw replica.stateMachine.failure ?? .plugClosed
     }
 
     /// Runs `body` on a thread of the plug, while the engine's thread waits.
-    private func wait(_ body: @escaping @Sendable () async throws(HoldfastError) -> Void) throws(HoldfastError) {
+    private func runBlocking(_ body: @escaping @Sendable () async throws(HoldfastError) -> Void) throws(HoldfastError) {
         let (end, failure) = (DispatchSemaphore(value: 0), Lock<HoldfastError?>(nil))
         Task(executorPreference: HandedExecutor { [files] in files.async(execute: $0) }) {
             do throws(HoldfastError) { try await body() } catch { failure.withLock { $0 = error } }

@@ -7,15 +7,15 @@ internal import ReplayStore
 
 extension Replica {
     /// Applies entries until the task is cancelled, or until an error stops the replica.
-    func follow(_ engine: PluggedEngine) async -> HoldfastError? {
-        while let step = await engine.handed.next() {
+    func runApplyLoop(_ engine: PluggedEngine) async -> HoldfastError? {
+        while let step = await engine.applyQueue.next() {
             switch step {
             case .apply(let entries):
                 do throws(HoldfastError) {
-                    try await take(entries, of: engine)
+                    try await applyDelivered(entries, by: engine)
                 } catch {
                     // Ending the queue wakes the callbacks that wait for it, which must find the failure.
-                    defer { engine.handed.end() }
+                    defer { engine.applyQueue.close() }
                     return stateMachine.stop(error)
                 }
             case .pause(let waiting):
@@ -25,7 +25,7 @@ extension Replica {
         return nil
     }
 
-    private func take(_ entries: [LogEntry], of engine: PluggedEngine) async throws(HoldfastError) {
+    private func applyDelivered(_ entries: [LogEntry], by engine: PluggedEngine) async throws(HoldfastError) {
         // The engine's own entries are empty, and so are the notes by now.
         var commands = entries.filter { !$0.command.isEmpty }
         let before = stateMachine.holder.published
@@ -34,20 +34,20 @@ extension Replica {
         }
         if let foreign { commands.removeAll { $0.index >= foreign.index } }
         if before.applied.index == 0 {
-            engine.begin.withLock { $0 = commands.first?.index ?? entries.last?.index }
+            engine.firstIndex.withLock { $0 = commands.first?.index ?? entries.last?.index }
         }
-        try checkBegin(of: engine, commands)
+        try checkNoEntriesSkipped(by: engine, commands: commands)
         if !commands.isEmpty {
-            guard try await takeWhenSpaceAllows(commands, from: engine.handed) else { return }
-            engine.appends.applied(stateMachine.holder.published, after: before)
+            guard try await applyWhenSpaceAllows(commands, from: engine.applyQueue) else { return }
+            engine.appends.removeApplied(stateMachine.holder.published, after: before)
         }
-        if let foreign { throw Self.foreign(foreign) }
+        if let foreign { throw Self.foreignEntryError(foreign) }
         guard let last = entries.lazy.map(\.index).max() else { return }
         engine.processedIndex.withLock { $0 = max($0, last) }
-        applied.reach(last)
+        applied.advance(to: last)
     }
 
-    private static func foreign(_ entry: LogEntry) -> HoldfastError {
+    private static func foreignEntryError(_ entry: LogEntry) -> HoldfastError {
         HoldfastError(
             code: .unknownCommand,
             message:
@@ -62,17 +62,18 @@ extension Replica {
     func storeProcessedIndex(of engine: PluggedEngine) async throws(HoldfastError) -> UInt64 {
         if let failure = stateMachine.failure { throw failure }
         let holder = stateMachine.holder
-        try await holder.cover(through: engine.processedIndex.withLock { $0 }, in: stateMachine.store)
+        try await holder.recordProcessed(through: engine.processedIndex.withLock { $0 }, in: stateMachine.store)
         return holder.published.coveredIndex
     }
 
     /// Applies commands, and retries while the disk is full; returns false if the task is cancelled before they fit.
-    private func takeWhenSpaceAllows(_ commands: [LogEntry], from queue: ApplyQueue) async throws(HoldfastError) -> Bool
+    private func applyWhenSpaceAllows(_ commands: [LogEntry], from queue: ApplyQueue) async throws(HoldfastError)
+        -> Bool
     {
         var wait = Backoff()
         repeat {
             do throws(HoldfastError) {
-                try await take(commands)
+                try await apply(commands)
                 return true
             } catch {
                 guard waitsForSpace(after: error) else { throw error }
@@ -86,17 +87,19 @@ extension Replica {
 
     /// Throws `needsSnapshot` if this member started empty in the middle of the log.
     ///
-    /// A session that was opened before its first command proves that. The application's entries have no session, so the
-    /// other members also name one in their reports.
-    private func checkBegin(of engine: PluggedEngine, _ commands: [LogEntry]) throws(HoldfastError) {
-        guard let begin = engine.begin.withLock({ $0 }) else { return }
+    /// A session that was opened before its first command proves that. The application's entries have no session, so
+    /// the other members also name one in their reports.
+    private func checkNoEntriesSkipped(by engine: PluggedEngine, commands: [LogEntry]) throws(HoldfastError) {
+        guard let firstIndex = engine.firstIndex.withLock({ $0 }) else { return }
         let sessions = commands.lazy.map { CommandEnvelope.sessionIndex(of: $0.command) }
-        guard engine.firstReportedCommand.withLock({ $0 < begin }) || sessions.contains(where: { $0 > 0 && $0 < begin })
+        guard
+            engine.firstReportedCommand.withLock({ $0 < firstIndex })
+                || sessions.contains(where: { $0 > 0 && $0 < firstIndex })
         else { return }
         throw HoldfastError(
             code: .needsSnapshot,
             message:
-                "This member started empty, but its Raft engine has skipped entries before index \(begin). "
+                "This member started empty, but its Raft engine has skipped entries before index \(firstIndex). "
                 + "Remove this member's data from the engine too, so that it receives a snapshot from another "
                 + "member. If it has delivered a queue since it started, resynchronise that region."
         )

@@ -11,7 +11,7 @@ extension Replica {
     /// Installs a snapshot file unless it is outdated; the apply loop must be paused.
     func restore(from path: String, deliveredBy engine: PluggedEngine) async throws(HoldfastError) {
         let file = try SnapshotFile(of: path)
-        guard file.manifest.member != options.name || !stateMachine.directory.distrusts(file.store) else {
+        guard file.manifest.member != options.name || !stateMachine.directory.hasDiverged(file.store) else {
             throw HoldfastError(
                 code: .needsSnapshot,
                 message:
@@ -22,7 +22,7 @@ extension Replica {
         }
         let before = stateMachine.holder
         // An engine restores its last snapshot at each start, before it delivers an entry.
-        let isRunning = engine.handed.last > 0
+        let isRunning = engine.applyQueue.lastIndex > 0
         let isInstalled = try await stateMachine.install(file.manifest, overNewer: file.isRollback) {
             (copy) throws(HoldfastError) in try file.copyStore(from: path, to: copy)
         }
@@ -31,7 +31,7 @@ extension Replica {
             // The snapshot has no new command, but the engine will not deliver the other entries that it covers.
             let covered = max(file.manifest.index, file.processedIndex ?? 0)
             guard covered > stateMachine.holder.durableIndex.withLock({ $0 }) else { return }
-            try await stateMachine.holder.cover(through: covered, in: stateMachine.store)
+            try await stateMachine.holder.recordProcessed(through: covered, in: stateMachine.store)
             _ = try await stateMachine.sync()
             return
         }
@@ -40,8 +40,8 @@ extension Replica {
             abandonHistory()
             logRollback(replacing: before)
         }
-        engine.skip(through: stateMachine.applied.index)
-        hasNewState()
+        engine.snapshotInstalled(through: stateMachine.applied.index)
+        notifyStateReplaced()
     }
 
     /// How many rollbacks this replica has installed since it was created; each one ends all sessions.

@@ -16,11 +16,11 @@ final class LogClock: Sendable {
         /// The log's time as of the last applied entry; 0 before the first command.
         var applied: Timestamp
         /// The highest time that this clock has shown.
-        var shown: Timestamp
+        var highestIssued: Timestamp
         /// The offset of the log's time.
         var offset: Int64
         /// The offsets between which the wall clocks place the true time; nil while they are not known.
-        var agreed: ClosedRange<Int64>?
+        var wallClockBounds: ClosedRange<Int64>?
         /// By how much the log's time is known to be ahead of those clocks, for example because they were set back.
         var skew: Int64 = 0
     }
@@ -34,13 +34,15 @@ final class LogClock: Sendable {
         let now = source.elapsedMilliseconds
         self.source = source
         self.slackMilliseconds = slackMilliseconds
-        state = Lock(State(steady: SteadyClock(at: now), applied: time, shown: time, offset: time.milliseconds - now))
+        state = Lock(
+            State(steady: SteadyClock(at: now), applied: time, highestIssued: time, offset: time.milliseconds - now)
+        )
     }
 
     /// This member's monotonic clock without its leaps, for every duration that is compared with other members.
-    var steadyMilliseconds: Int64 { state.withLock { steady(&$0) } }
+    var steadyMilliseconds: Int64 { state.withLock { advanceSteadyClock(&$0) } }
 
-    private func steady(_ state: inout State) -> Int64 {
+    private func advanceSteadyClock(_ state: inout State) -> Int64 {
         state.steady.advance(to: source.elapsedMilliseconds) + state.paused
     }
 
@@ -49,21 +51,21 @@ final class LogClock: Sendable {
     /// Only the last running member may call this. It has nobody to ask, and a pause is far more common than a leap.
     func acceptPauses() {
         state.withLock { state in
-            let now = steady(&state)
+            let now = advanceSteadyClock(&state)
             let gaps = source.elapsedMilliseconds - now
             state.paused += max(0, min(gaps, source.wallMilliseconds - (now + state.offset)))
         }
     }
 
     /// Records the log's time after entries were applied.
-    func applied(_ time: Timestamp) {
+    func recordApplied(_ time: Timestamp) {
         state.withLock { state in
-            let offset = time.milliseconds - steady(&state)
+            let offset = time.milliseconds - advanceSteadyClock(&state)
             // An entry is applied some time after it was proposed, so a lower offset is only that delay. A lead of one
             // millisecond can be rounding, which would add up if the members adopted it from each other.
             if offset > state.offset + 1 { state.offset = offset }
             // Only a deliberate rollback takes the log's time back.
-            state.shown = time < state.applied ? time : max(state.shown, time)
+            state.highestIssued = time < state.applied ? time : max(state.highestIssued, time)
             state.applied = time
         }
     }
@@ -75,17 +77,17 @@ final class LogClock: Sendable {
     ///   - peers: The earliest clock of the other reporting members. If it is later than `majority`, that depends on
     ///     this member's clock, directly or through the vote of a silent member. It then cannot show whether that
     ///     clock is too fast, so `peers` sets the upper bound.
-    func agree(on majority: Int64?, peers: Int64?) {
+    func setWallClockBounds(majority: Int64?, peers: Int64?) {
         state.withLock { state in
-            let now = steady(&state)
-            state.agreed = majority.map { $0...max($0, peers ?? $0) }
-            guard let latest = state.agreed?.upperBound else { return }
+            let now = advanceSteadyClock(&state)
+            state.wallClockBounds = majority.map { $0...max($0, peers ?? $0) }
+            guard let latest = state.wallClockBounds?.upperBound else { return }
             // A member with a fast clock gains one slack, and old reports make the others seem up to two more behind.
             // A larger difference means that their clocks are behind the log, and waiting for them would stop the
             // failure detector.
             let leadMax = 4 * slackMilliseconds
             let lead = max(0, state.offset - latest)
-            if state.shown.milliseconds - (now + latest + state.skew) > leadMax {
+            if state.highestIssued.milliseconds - (now + latest + state.skew) > leadMax {
                 state.skew = lead
             } else {
                 // A small lead must not remain as skew, or each further wrong clock could add one slack to it.
@@ -96,7 +98,7 @@ final class LogClock: Sendable {
     }
 
     private func boundedOffset(_ state: State) -> Int64 {
-        guard let agreed = state.agreed else { return state.offset }
+        guard let agreed = state.wallClockBounds else { return state.offset }
         return min(max(state.offset, agreed.lowerBound), agreed.upperBound + state.skew + slackMilliseconds)
     }
 
@@ -105,9 +107,9 @@ final class LogClock: Sendable {
         state.withLock { state in
             // The log has no timestamp before its first command, so that command uses the wall clock.
             guard state.applied.milliseconds != 0 else { return (Timestamp(milliseconds: source.wallMilliseconds), 0) }
-            let estimate = Timestamp(milliseconds: steady(&state)).advanced(by: boundedOffset(state))
-            state.shown = max(state.shown, estimate)
-            return (state.shown, state.shown.milliseconds(since: state.applied))
+            let estimate = Timestamp(milliseconds: advanceSteadyClock(&state)).advanced(by: boundedOffset(state))
+            state.highestIssued = max(state.highestIssued, estimate)
+            return (state.highestIssued, state.highestIssued.milliseconds(since: state.applied))
         }
     }
 }

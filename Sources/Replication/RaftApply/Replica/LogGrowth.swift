@@ -61,10 +61,10 @@ struct LogGrowth: Sendable {
     /// The number of those entries.
     func entries(after index: UInt64) -> UInt64 { total.entries - (last { $0.index <= index } ?? base).entries }
 
-    mutating func trimmed(through index: UInt64) {
+    mutating func recordTrim(through index: UInt64) {
         assert(index >= trimmedThrough, "the log is trimmed through \(index), after \(trimmedThrough)")
         trimmedThrough = index
-        forget(count { $0.index <= index })
+        dropOldest(count { $0.index <= index })
     }
 
     /// Forgets the entries that the leader trims, so that a follower's list does not grow for ever.
@@ -72,10 +72,10 @@ struct LogGrowth: Sendable {
     /// They do not count as trimmed, and the last one stays, so this replica repeats the trim if it becomes the leader.
     mutating func forgetTrimmable(_ retention: LogRetention) {
         guard let through = retention.trimIndex(self) else { return }
-        forget(count { $0.index <= through } - 1)
+        dropOldest(count { $0.index <= through } - 1)
     }
 
-    private mutating func forget(_ count: Int) {
+    private mutating func dropOldest(_ count: Int) {
         guard count > 0 else { return }
         base = totals[count - 1]
         totals.removeFirst(count)
@@ -83,11 +83,11 @@ struct LogGrowth: Sendable {
 
     /// The index up to which the log can be trimmed if its newest `kept` bytes must stay; nil if it has no more than
     /// that.
-    func index(atMost kept: UInt64) -> UInt64? { last { total.bytes - $0.bytes > kept }?.index }
+    func trimIndex(keepingBytes kept: UInt64) -> UInt64? { last { total.bytes - $0.bytes > kept }?.index }
 
     /// The index up to which the log can be trimmed if its newest `kept` entries must stay; nil if it has no more than
     /// that.
-    func index(keeping kept: UInt64) -> UInt64? { last { total.entries - $0.entries >= kept }?.index }
+    func trimIndex(keepingEntries kept: UInt64) -> UInt64? { last { total.entries - $0.entries >= kept }?.index }
 
     private func last(where isEarly: (Span) -> Bool) -> Span? { totals.prefix(count(while: isEarly)).last }
 

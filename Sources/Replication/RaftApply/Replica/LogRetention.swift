@@ -56,7 +56,7 @@ struct LogRetention: Sendable {
         if hasTransport {
             // Keep at most `logRetainedBytes` for lagging members. A member that is further behind must install a
             // snapshot.
-            through = max(through, growth.index(atMost: options.logRetainedBytes) ?? 0)
+            through = max(through, growth.trimIndex(keepingBytes: options.logRetainedBytes) ?? 0)
             // Keep the entries after the newest snapshot, which an empty replica needs after installing it. If they are
             // too large or already incomplete, trim those that a snapshot or two members have stored.
             let keepsSnapshot =
@@ -71,7 +71,8 @@ struct LogRetention: Sendable {
             }
         }
         let (byCount, byBytes) = (
-            growth.index(keeping: options.logRetainedEntries), growth.index(atMost: Self.retainedEntriesBytesMax)
+            growth.trimIndex(keepingEntries: options.logRetainedEntries),
+            growth.trimIndex(keepingBytes: Self.retainedEntriesBytesMax)
         )
         through = min(through, max(byCount ?? 0, byBytes ?? 0))
         return through > growth.trimmedThrough ? through : nil

@@ -77,11 +77,11 @@ package struct MemberTable: Sendable {
     private var reportingMilliseconds: Int64 = 0
     private let observer: String
     /// The time within which a working member reports again, with a margin.
-    private let roundsMilliseconds: Int64
+    private let reportMillisecondsMax: Int64
 
     init(_ options: ReplicaOptions) {
         observer = options.name
-        roundsMilliseconds = options.reportMillisecondsMax
+        reportMillisecondsMax = options.reportMillisecondsMax
     }
 
     /// Records the reports that were just read.
@@ -95,7 +95,7 @@ package struct MemberTable: Sendable {
         assert(now >= readAt ?? now, "the steady clock went back from \(readAt ?? now) to \(now)")
         // While the observer cannot read the reports, the others may be unable to write theirs, so most of such a gap
         // does not count as their silence.
-        let passed = min(now - (readAt ?? now), roundsMilliseconds)
+        let passed = min(now - (readAt ?? now), reportMillisecondsMax)
         members = reports.map { report in
             var member = members.first { $0.report.member == report.member } ?? Member(report: report)
             if member.report == report, !member.offsets.isEmpty {
@@ -120,10 +120,10 @@ package struct MemberTable: Sendable {
     }
 
     /// The silence after which a member is gone; if three rounds take longer than the usual limit, those are awaited.
-    private var goneMilliseconds: Int64 { max(Self.silentMillisecondsMax, roundsMilliseconds) }
+    private var expiryMilliseconds: Int64 { max(Self.silentMillisecondsMax, reportMillisecondsMax) }
 
     /// The reports of the members that are not gone.
-    var live: [MemberReport] { members.filter { $0.silentMilliseconds <= goneMilliseconds }.map(\.report) }
+    var live: [MemberReport] { members.filter { $0.silentMilliseconds <= expiryMilliseconds }.map(\.report) }
 
     /// Whether the observer is the only running member.
     ///
@@ -137,7 +137,7 @@ package struct MemberTable: Sendable {
     ///
     /// A recent timestamp alone does not show that, because the clock that wrote it may have been ahead.
     package func isReporting(_ member: Member) -> Bool {
-        member.isObserved && member.silentMilliseconds < roundsMilliseconds
+        member.isObserved && member.silentMilliseconds < reportMillisecondsMax
     }
 
     /// All members but the observer.
@@ -167,11 +167,13 @@ package struct MemberTable: Sendable {
     ///   - own: The offset of the observer's wall clock.
     ///   - votesMin: The smallest number of clocks that count as a majority.
     /// - Returns: Nil if there are fewer members than that.
-    func agreedOffset(own: Int64, votesMin: Int) -> Int64? {
+    func majorityOffset(own: Int64, votesMin: Int) -> Int64? {
         var offsets = [own]
         for member in others.sorted(by: { $0.extrapolatedMilliseconds < $1.extrapolatedMilliseconds }) {
             let offset = member.offsets.last ?? own
-            offsets.append(member.extrapolatedMilliseconds < roundsMilliseconds ? offset : offsets.reduce(offset, min))
+            offsets.append(
+                member.extrapolatedMilliseconds < reportMillisecondsMax ? offset : offsets.reduce(offset, min)
+            )
         }
         offsets.sort(by: >)
         return offsets.dropFirst(max(offsets.count / 2 + 1, votesMin) - 1).first
@@ -181,8 +183,10 @@ package struct MemberTable: Sendable {
     ///
     /// If the observer's clock is too fast, all reports can seem late, so the newest one counts in any case.
     var peerOffset: Int64? {
-        guard let newest = others.map(\.extrapolatedMilliseconds).min(), newest <= goneMilliseconds else { return nil }
-        return others.filter { $0.extrapolatedMilliseconds <= max(newest, roundsMilliseconds) }
+        guard let newest = others.map(\.extrapolatedMilliseconds).min(), newest <= expiryMilliseconds else {
+            return nil
+        }
+        return others.filter { $0.extrapolatedMilliseconds <= max(newest, reportMillisecondsMax) }
             .compactMap(\.offsets.last).min()
     }
 

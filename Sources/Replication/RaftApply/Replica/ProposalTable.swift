@@ -9,7 +9,7 @@ final class ProposalTable: Sendable {
         case outcome(ProposalOutcome)
         /// The replica may have applied the command without delivering its outcome, so the caller must propose it
         /// again.
-        case again
+        case retry
         /// The replica has stopped, with an error or without.
         case ended(HoldfastError?)
         /// The time is up, or the task was cancelled.
@@ -25,15 +25,14 @@ final class ProposalTable: Sendable {
     private struct State: Sendable {
         var waiting: [ProposalID: Waiter] = [:]
         /// Outcomes that arrived before `wait(for:)` was called.
-        var early: [ProposalID: ProposalOutcome] = [:]
-        var expected: Set<ProposalID> = []
+        var earlyOutcomes: [ProposalID: ProposalOutcome] = [:]
+        var registered: Set<ProposalID> = []
         var entries = 0
         var bytes = 0
         var next: UInt64 = 0
-        /// Whether the task that times out overdue waits is running.
-        var isTimed = false
+        var isTimerRunning = false
         /// The result of every wait once the replica has stopped.
-        var ending: Resolution?
+        var finalResolution: Resolution?
     }
 
     private let state = Lock(State())
@@ -46,7 +45,7 @@ final class ProposalTable: Sendable {
     }
 
     /// Counts a proposal of `bytes` bytes as in flight; returns false if that would exceed the limit on count or size.
-    func enter(_ bytes: Int) -> Bool {
+    func admit(bytes: Int) -> Bool {
         state.withLock { state in
             guard state.entries < entriesMax, state.entries == 0 || state.bytes + bytes <= bytesMax else {
                 return false
@@ -57,7 +56,7 @@ final class ProposalTable: Sendable {
         }
     }
 
-    func leave(_ bytes: Int) {
+    func release(bytes: Int) {
         state.withLock { state in
             state.entries -= 1
             state.bytes -= bytes
@@ -66,15 +65,15 @@ final class ProposalTable: Sendable {
     }
 
     /// Registers a proposal, so that its outcome is buffered if it arrives before `wait(for:)` is called.
-    func expect(_ id: ProposalID) { state.withLock { _ = $0.expected.insert(id) } }
+    func register(_ id: ProposalID) { state.withLock { _ = $0.registered.insert(id) } }
 
     /// Whether the outcome has arrived, so that `wait(for:)` returns at once.
-    func hasOutcome(of id: ProposalID) -> Bool { state.withLock { $0.early[id] != nil } }
+    func hasOutcome(of id: ProposalID) -> Bool { state.withLock { $0.earlyOutcomes[id] != nil } }
 
-    func forget(_ id: ProposalID) {
+    func unregister(_ id: ProposalID) {
         state.withLock { state in
-            state.expected.remove(id)
-            state.early[id] = nil
+            state.registered.remove(id)
+            state.earlyOutcomes[id] = nil
         }
     }
 
@@ -82,24 +81,24 @@ final class ProposalTable: Sendable {
     func resolve(_ entry: AppliedEntry) {
         guard let id = entry.id else { return }
         let waiter = state.withLock { state -> CheckedContinuation<Resolution, Never>? in
-            guard state.expected.contains(id) else { return nil }
+            guard state.registered.contains(id) else { return nil }
             if let waiter = state.waiting.removeValue(forKey: id) { return waiter.continuation }
-            state.early[id] = entry.outcome
+            state.earlyOutcomes[id] = entry.outcome
             return nil
         }
         waiter?.resume(returning: .outcome(entry.outcome))
     }
 
-    /// Ends all waits with `again`, so that the callers propose their commands again.
-    func askAgain() { finish(.again) }
+    /// Ends all waits with `retry`, so that the callers propose their commands again.
+    func retryAll() { resumeAll(with: .retry) }
 
     /// Ends all waits, because the replica applies nothing more.
     func end(with failure: HoldfastError?) {
-        state.withLock { $0.ending = .ended(failure) }
-        finish(.ended(failure))
+        state.withLock { $0.finalResolution = .ended(failure) }
+        resumeAll(with: .ended(failure))
     }
 
-    private func finish(_ resolution: Resolution) {
+    private func resumeAll(with resolution: Resolution) {
         let waiting = state.withLock { state in
             defer { state.waiting = [:] }
             return state.waiting
@@ -107,7 +106,7 @@ final class ProposalTable: Sendable {
         for waiter in waiting.values { waiter.continuation.resume(returning: resolution) }
     }
 
-    /// Waits for the outcome of a proposal, after `expect(_:)`.
+    /// Waits for the outcome of a proposal, after `register(_:)`.
     ///
     /// The wait also ends when the task is cancelled, and soon after `deadline`, on the clock of `source`.
     func wait(for id: ProposalID, until deadline: Int64, _ source: any TimeSource) async -> Resolution {
@@ -118,16 +117,16 @@ final class ProposalTable: Sendable {
         return await withTaskCancellationHandler {
             await withCheckedContinuation { continuation in
                 let (now, isTimed) = state.withLock { state -> (Resolution?, Bool) in
-                    if let outcome = state.early.removeValue(forKey: id) { return (.outcome(outcome), true) }
-                    if let ending = state.ending { return (ending, true) }
+                    if let outcome = state.earlyOutcomes.removeValue(forKey: id) { return (.outcome(outcome), true) }
+                    if let ending = state.finalResolution { return (ending, true) }
                     if Task.isCancelled { return (.timeout, true) }
                     assert(state.waiting[id] == nil, "two tasks wait for \(id)")
                     state.waiting[id] = Waiter(number: number, deadline: deadline, continuation: continuation)
-                    defer { state.isTimed = true }
-                    return (nil, state.isTimed)
+                    defer { state.isTimerRunning = true }
+                    return (nil, state.isTimerRunning)
                 }
                 if let now { continuation.resume(returning: now) }
-                if !isTimed { endOverdueWaits(source) }
+                if !isTimed { startTimeoutTask(source) }
             }
         } onCancel: {
             let waiter = state.withLock { state -> Waiter? in
@@ -141,7 +140,7 @@ final class ProposalTable: Sendable {
     /// Starts a task that times out overdue waits, and that exits when there are no more waiters.
     ///
     /// One task does this for all waits: a timer for each would cost more than the rest of a proposal.
-    private func endOverdueWaits(_ source: any TimeSource) {
+    private func startTimeoutTask(_ source: any TimeSource) {
         Task {
             var isNeeded = true
             while isNeeded {
@@ -151,7 +150,7 @@ final class ProposalTable: Sendable {
                     let overdue = state.waiting.filter { $0.value.deadline <= now }
                     for id in overdue.keys { state.waiting[id] = nil }
                     isNeeded = !state.waiting.isEmpty
-                    state.isTimed = isNeeded
+                    state.isTimerRunning = isNeeded
                     return Array(overdue.values)
                 }
                 for waiter in overdue { waiter.continuation.resume(returning: .timeout) }

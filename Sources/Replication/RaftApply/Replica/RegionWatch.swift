@@ -7,7 +7,7 @@ internal import RegionFailover
 /// this machine stalled, every region's silence restarts from zero. An outage of the log therefore does not make
 /// healthy regions suspect.
 struct RegionWatch {
-    /// When any member last reported the regions' silences to the log, as of the last call of `look`.
+    /// When any member last reported the regions' silences to the log, as of the last call of `silencesToReport`.
     private var reportedAt: Timestamp?
     /// When the last gap in the members' reports ended; a region's silence before that time does not count.
     private var gapEnd: Timestamp?
@@ -23,7 +23,7 @@ struct RegionWatch {
     ///   - now: The log's time.
     ///   - isLeading: Whether this member is the leader. Only the leader's report can make a region suspect.
     /// - Returns: The silences to propose; nil if no report is due.
-    mutating func look(
+    mutating func silencesToReport(
         _ machine: FailoverMachine,
         heard: [RegionID: Int64],
         now: Timestamp,
@@ -32,7 +32,12 @@ struct RegionWatch {
         let suspectAfter = machine.configuration.suspectAfterMilliseconds
         let lastReported = machine.snapshot.lastTick
         let sinceReport = lastReported.map { now.milliseconds(since: $0) } ?? .max
-        let isInGap = noteGaps(lastReported, sinceReport, now, longest: max(suspectAfter / 2, 1))
+        let isInGap = detectReportingGap(
+            lastReported: lastReported,
+            sinceReport: sinceReport,
+            now: now,
+            longest: max(suspectAfter / 2, 1)
+        )
         var isDue = isLeading && (isInGap || sinceReport >= suspectAfter / 8)
         let silences = machine.statuses.map { status in
             let known = max(0, now.milliseconds(since: status.lastSeen))
@@ -61,10 +66,10 @@ struct RegionWatch {
     ///
     /// A gap is also detected in retrospect, from the time between two reports, because a delayed report may have ended
     /// it since the previous call.
-    private mutating func noteGaps(
-        _ lastReported: Timestamp?,
-        _ sinceReport: Int64,
-        _ now: Timestamp,
+    private mutating func detectReportingGap(
+        lastReported: Timestamp?,
+        sinceReport: Int64,
+        now: Timestamp,
         longest: Int64
     ) -> Bool {
         if let lastReported, let reportedAt, lastReported.milliseconds(since: reportedAt) >= longest {

@@ -23,7 +23,7 @@ struct ReplicaProgress: Sendable {
     /// The last index of the log when the replica connected to it; nil before that.
     ///
     /// It covers a snapshot in transfer.
-    var end: UInt64?
+    var catchUpIndex: UInt64?
     /// See ``Replica/missingSnapshot``.
     var missingSnapshot: UInt64?
     var transfer = SnapshotTransfer()
@@ -34,7 +34,7 @@ struct ReplicaProgress: Sendable {
     /// Whether two checks have found that the log lacks commands that this replica has applied.
     var hasConfirmedLoss = false
 
-    func isUpToDate(applied: UInt64) -> Bool { missingSnapshot == nil && applied >= end ?? .max }
+    func isUpToDate(applied: UInt64) -> Bool { missingSnapshot == nil && applied >= catchUpIndex ?? .max }
 }
 
 extension Replica {
@@ -59,23 +59,24 @@ extension Replica {
     /// The lag, in log indices, above which a replica installs a snapshot instead of applying the missing entries.
     ///
     /// At this lag, either way takes a few seconds.
-    private static let readEntriesMax: UInt64 = 1 << 16
+    private static let replayLagMax: UInt64 = 1 << 16
 
     /// Installs the newest snapshot if this replica is empty or far behind it.
     ///
     /// This is only an optimisation: if the snapshot cannot be fetched, the replica falls back to replaying the log. If
-    /// the log has been trimmed too far for that, `takeSnapshot` runs next.
+    /// the log has been trimmed too far for that, `installRequiredSnapshot` runs next.
     func catchUpBySnapshot(
         _ log: any ReplicatedLog,
         _ transport: any SnapshotTransport
     ) async throws(HoldfastError) {
         let index = stateMachine.applied.index
         guard let newest = try await log.newestSnapshot(),
-            newest.index > index, index == 0 || newest.index - index > Self.readEntriesMax
+            newest.index > index, index == 0 || newest.index - index > Self.replayLagMax
         else { return }
-        // If the log has been trimmed, it may also lack the entries after this snapshot, which `takeSnapshot` checks.
+        // If the log has been trimmed, it may also lack the entries after this snapshot, which
+        // `installRequiredSnapshot` checks.
         var isTrimmed = false
-        try await reading {
+        try await mappingLogErrors {
             for try await delivery in log.entries(after: index) {
                 if case .compacted = delivery { isTrimmed = true }
                 return
@@ -83,7 +84,7 @@ extension Replica {
         }
         guard !isTrimmed else { return }
         do throws(HoldfastError) {
-            try await take(newest, beyond: index, from: transport)
+            try await transferSnapshot(newest, beyond: index, from: transport)
         } catch {
             guard error.code == .logUnavailable else { throw error }
             options.logger.notice(
@@ -96,10 +97,10 @@ extension Replica {
     /// Installs the newest snapshot, because the entries that this replica needs next have been trimmed.
     ///
     /// - Returns: False if there is no such snapshot yet, or it cannot be fetched.
-    func takeSnapshot(
+    func installRequiredSnapshot(
         beyond index: UInt64,
-        _ log: any ReplicatedLog,
-        _ transport: (any SnapshotTransport)?
+        log: any ReplicatedLog,
+        transport: (any SnapshotTransport)?
     ) async throws(HoldfastError) -> Bool {
         guard let transport else {
             throw HoldfastError(
@@ -112,26 +113,26 @@ extension Replica {
         }
         let newest = try await log.newestSnapshot()
         if let outdated = progress.withLock({ $0.transfer.index }) {
-            noteTransferFailure(
+            recordTransferFailure(
                 "The log was trimmed beyond the snapshot at index \(outdated) before the replica had fetched it and "
                     + "caught up. If this repeats, raise logRetainedBytes (--retain-bytes) on all replicas."
             )
         }
         do throws(HoldfastError) {
-            try await take(newest, beyond: index, from: transport)
+            try await transferSnapshot(newest, beyond: index, from: transport)
             return true
         } catch {
             progress.withLock { $0.missingSnapshot = newest?.index ?? 0 }
             guard error.isOutage else { throw error }
             // While the replica waits for a newer snapshot, the status keeps the error of the last transfer.
             let isWaiting = newest?.index ?? 0 < index
-            if !Task.isCancelled, !isWaiting || snapshotFailure == nil { noteTransferFailure(error.message) }
+            if !Task.isCancelled, !isWaiting || snapshotFailure == nil { recordTransferFailure(error.message) }
             return false
         }
     }
 
     /// Records why a snapshot was of no use, for the status, and logs each new reason.
-    private func noteTransferFailure(_ reason: String) {
+    private func recordTransferFailure(_ reason: String) {
         let before = progress.withLock { progress in
             progress.transfer.index = nil
             return exchange(&progress.transfer.failure, with: reason)
@@ -144,7 +145,7 @@ extension Replica {
     ///
     /// The download holds no lock. The installation holds `storeChanges`, so that it cannot overlap with applying
     /// entries.
-    private func take(
+    private func transferSnapshot(
         _ newest: SnapshotManifest?,
         beyond index: UInt64,
         from transport: any SnapshotTransport
@@ -159,7 +160,7 @@ extension Replica {
         }
         // From here on, the reports ask the leader to keep the entries after the snapshot.
         let loggedIndex = progress.withLock { progress in
-            progress.end = max(progress.end ?? 0, manifest.index)
+            progress.catchUpIndex = max(progress.catchUpIndex ?? 0, manifest.index)
             progress.transfer.index = manifest.index
             return exchange(&progress.transfer.loggedIndex, with: manifest.index)
         }
@@ -167,21 +168,21 @@ extension Replica {
             options.logger.notice("Fetching a snapshot", metadata: ["holdfast.index": "\(manifest.index)"])
         }
         do throws(HoldfastError) {
-            try await install(manifest, from: transport)
+            try await fetchAndInstall(manifest, from: transport)
         } catch {
             progress.withLock { $0.transfer.index = nil }
             throw error
         }
     }
 
-    private func install(_ manifest: SnapshotManifest, from transport: any SnapshotTransport)
+    private func fetchAndInstall(_ manifest: SnapshotManifest, from transport: any SnapshotTransport)
         async throws(HoldfastError)
     {
         let scratch = try stateMachine.directory.makeScratch("fetched")
         defer { try? FileSystem.removeTree(scratch) }
         try await transport.fetch(manifest, to: scratch + "/snapshot")
         // The log has grown during the download, and the replica is up to date only once it has those entries too.
-        if let present = try? await engine.barrier() { progress.withLock { $0.end = present } }
+        if let present = try? await engine.barrier() { progress.withLock { $0.catchUpIndex = present } }
         guard (try? await storeChanges.take()) != nil else { return }
         defer { storeChanges.give() }
         do throws(HoldfastError) {
@@ -196,28 +197,28 @@ extension Replica {
         }
         progress.withLock { $0.missingSnapshot = nil }
         endWaitingForSpace()
-        hasNewState()
+        notifyStateReplaced()
     }
 
     /// Wakes the waiting callers after the state has advanced without delivering outcomes, as it does with a snapshot.
-    func hasNewState() {
-        clock.applied(stateMachine.time)
+    func notifyStateReplaced() {
+        clock.recordApplied(stateMachine.time)
         // The snapshot may include commands that callers are waiting for. They retry, and deduplication returns the
         // cached outcomes.
-        proposals.askAgain()
-        applied.reach(stateMachine.applied.index)
+        proposals.retryAll()
+        applied.advance(to: stateMachine.applied.index)
     }
 
     /// Waits until this replica has caught up, because a lagging replica would learn a proposal's outcome too late.
-    func waitForPresent(since started: Int64) async throws(HoldfastError) {
-        if let end = catchingUpTo { try await waitToApply(end, since: started) }
+    func waitUntilCaughtUp(since started: Int64) async throws(HoldfastError) {
+        if let end = catchingUpTo { try await waitUntilApplied(end, since: started) }
     }
 
     /// Waits until an index is applied, for as long as a proposal that began at `started` may take.
-    func waitToApply(_ end: UInt64, since started: Int64) async throws(HoldfastError) {
+    func waitUntilApplied(_ end: UInt64, since started: Int64) async throws(HoldfastError) {
         let left = max(1, options.proposalMilliseconds - (clock.source.elapsedMilliseconds - started))
-        let isThere = try? await clock.source.run(within: left) { await self.applied.wait(for: end) }
-        guard isThere != true else { return }
+        let isApplied = try? await clock.source.run(within: left) { await self.applied.wait(for: end) }
+        guard isApplied != true else { return }
         if let failure = stateMachine.failure { throw failure }
         throw HoldfastError(
             code: Task.isCancelled ? .cancelled : .logUnavailable,

@@ -29,7 +29,7 @@ struct ReplicaCondition: Sendable {
     init(_ options: ReplicaOptions) { table = MemberTable(options) }
 
     /// Counts the entries that the members in `table` have, and this one lacks, as unfinished work.
-    mutating func noteBacklog(applied: UInt64, now: Int64) {
+    mutating func recordBacklog(applied: UInt64, now: Int64) {
         let furthest = table.furthestIndex
         guard furthest > max(applied, backlog.last?.index ?? 0), backlog.count < Self.backlogMax else { return }
         backlog.append((furthest, now))

@@ -11,7 +11,7 @@ extension Replica {
     /// All other heartbeats are reported to the log in batches by ``watchRegions()``. A replica that has not reached
     /// the log for a while, or cannot apply it, cannot report them. It refuses heartbeats, so that the region can send
     /// them to another replica.
-    func hear(_ region: RegionID) throws(HoldfastError) -> Bool {
+    func recordHeartbeat(_ region: RegionID) throws(HoldfastError) -> Bool {
         guard let machine = stateMachine.machine else { throw .noDeployment }
         let status: RegionStatus
         do throws(FailoverError) {
@@ -30,7 +30,7 @@ extension Replica {
                     + "heartbeat. Send the heartbeat to another replica."
             )
         }
-        heard.withLock { $0[region] = elapsed }
+        lastHeartbeats.withLock { $0[region] = elapsed }
         self.stateMachine.store.heartbeats.wake(region)
         switch status.state {
         case .healthy: return false
@@ -80,8 +80,8 @@ extension Replica {
     ) async throws(HoldfastError) {
         guard missingSnapshot == nil, let machine = stateMachine.machine else { return }
         let elapsed = clock.steadyMilliseconds
-        let heard = heard.withLock { $0.mapValues { max(0, elapsed - $0) } }
-        if let silences = watch.look(machine, heard: heard, now: clock.now.time, isLeading: isLeading) {
+        let heard = lastHeartbeats.withLock { $0.mapValues { max(0, elapsed - $0) } }
+        if let silences = watch.silencesToReport(machine, heard: heard, now: clock.now.time, isLeading: isLeading) {
             _ = try await session.execute(.observe(silences))
         }
         guard isLeading else { return }

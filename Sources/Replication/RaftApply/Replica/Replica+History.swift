@@ -49,7 +49,7 @@ extension Replica {
     func checkHistory(of log: any ReplicatedLog) async throws(HoldfastError) {
         guard let suspected = try await findFault(in: log) else { return }
         guard let fault = try await findFault(in: log), fault.kind == suspected.kind, !Task.isCancelled else {
-            throw Self.unconfirmed(suspected.error)
+            throw Self.unconfirmedLossError(suspected.error)
         }
         if fault.kind == .loss { progress.withLock { $0.hasConfirmedLoss = true } }
         throw fault.error
@@ -61,7 +61,7 @@ extension Replica {
     }
 
     /// Turns a sign of a loss into an outage, after which the replica checks the history again.
-    static func unconfirmed(_ error: HoldfastError) -> HoldfastError {
+    static func unconfirmedLossError(_ error: HoldfastError) -> HoldfastError {
         HoldfastError(
             code: .logUnavailable,
             message:
@@ -101,7 +101,7 @@ extension Replica {
         // Use the read index (`barrier`) as the target for catching up. The log's last index may belong to an internal
         // entry of the engine, which this replica would never apply.
         let present = try await log.barrier()
-        progress.withLock { $0.end = present }
+        progress.withLock { $0.catchUpIndex = present }
         return try await findFaultAtAppliedIndex(in: log)
     }
 
@@ -113,7 +113,7 @@ extension Replica {
         let last = stateMachine.holder.published.applied
         guard last.index > 0 else { return nil }
         var entry: LogEntry?
-        try await reading {
+        try await mappingLogErrors {
             for try await delivery in log.entries(after: last.index - 1) {
                 guard case .entries(let entries) = delivery else { return }
                 entry = entries.first { $0.index >= last.index }
@@ -126,7 +126,7 @@ extension Replica {
     /// Throws `logUnavailable` unless `entry` is the one that was applied last, so that the history is checked again.
     func checkIsLastApplied(_ entry: LogEntry) throws(HoldfastError) {
         guard let fault = Self.fault(of: entry, inPlaceOf: stateMachine.holder.published.applied) else { return }
-        throw Self.unconfirmed(fault.error)
+        throw Self.unconfirmedLossError(fault.error)
     }
 
     private static func fault(of entry: LogEntry, inPlaceOf last: RaftRows.Applied) -> HistoryFault? {
@@ -147,7 +147,7 @@ extension Replica {
     func reportConfirmedLoss() async {
         guard case .log(let log, _) = source, progress.withLock({ $0.hasConfirmedLoss }) else { return }
         do throws(HoldfastError) {
-            var last = report(StoreStatus(synced: stateMachine.applied.index))
+            var last = makeReport(StoreStatus(synced: stateMachine.applied.index))
             last.health?.hasLostCommands = true
             try await log.report(last)
         } catch {

@@ -18,13 +18,13 @@ struct LeaderDuties: Sendable {
 
 extension Replica {
     /// Campaigns for the leadership and does the leader's work whenever elected, until the task is cancelled.
-    func lead() async -> HoldfastError? {
+    func runElectionLoop() async -> HoldfastError? {
         var wait = Backoff()
         while !Task.isCancelled {
             // A callback-based engine does not expose its last index, but a linearizable read proves that this replica
             // has caught up.
             if case .callbacks = source, !isUpToDate, (try? await self.wait(for: .linearizable)) != nil {
-                progress.withLock { $0.end = 0 }
+                progress.withLock { $0.catchUpIndex = 0 }
             }
             // Do not campaign while this replica lags behind the log, or waits for a snapshot or its disk.
             guard isUpToDate, (try? checkFitToLead()) != nil else {
@@ -63,10 +63,10 @@ extension Replica {
             group.addTask {
                 try await self.engine.lead(as: self.options.name) { leadership in
                     let session = ReplicaSession(self, while: leadership)
-                    try await supervising { try await session.takeOver() }
-                    try self.begin(session)
+                    try await supervising { try await session.fenceEarlierLeaders() }
+                    try self.beginLeadership(session)
                     defer { self.endLeadership() }
-                    try await supervising { try await self.work(session) }
+                    try await supervising { try await self.runLeaderTasks(session) }
                 }
             }
             // A member that stalls while another one leads must withdraw, or it would win the next election.
@@ -84,7 +84,7 @@ extension Replica {
         }
     }
 
-    private func work(_ session: ReplicaSession) async throws {
+    private func runLeaderTasks(_ session: ReplicaSession) async throws {
         try await withThrowingTaskGroup { group in
             group.addTask { try await self.runMaintenance(session) }
             if let whileLeading { group.addTask { try await whileLeading(self) } }
@@ -121,7 +121,7 @@ extension Replica {
         throw HoldfastError(code: .notLeader, message: "This replica is waiting for a snapshot or for disk space.")
     }
 
-    private func begin(_ session: ReplicaSession) throws(HoldfastError) {
+    private func beginLeadership(_ session: ReplicaSession) throws(HoldfastError) {
         try checkFitToLead()
         duties.withLock { duties in
             precondition(duties.session == nil, "\(options.name) has won a second election while it leads")
@@ -145,11 +145,15 @@ extension Replica {
         while !Task.isCancelled {
             if let failure = stateMachine.failure { throw failure }
             try checkFitToLead()
-            guard !session.isOver else { throw HoldfastError(code: .notLeader, message: "The leadership has expired.") }
+            guard !session.isExpired else {
+                throw HoldfastError(code: .notLeader, message: "The leadership has expired.")
+            }
             if stateMachine.applied.index >= digestAt + ReplicationLimits.digestInterval {
                 digestAt = try await session.checkDigest()
             }
-            if case .log(let log, let transport) = source { try await maintain(log, transport, session, &snapshots) }
+            if case .log(let log, let transport) = source {
+                try await snapshotAndTrim(log, transport: transport, session: session, attempts: &snapshots)
+            }
             try await clock.source.sleep(milliseconds: options.maintenanceMilliseconds)
         }
     }

@@ -31,12 +31,12 @@ extension Replica {
     private static let roundsPerDiscard = 5
 
     /// Syncs and measures the store, and frees space, until the task is cancelled.
-    func maintain(_ status: StoreRounds) async -> HoldfastError? {
+    func runStoreMaintenance(_ status: StoreRounds) async -> HoldfastError? {
         var rounds = Rounds()
         while !Task.isCancelled {
             let store = stateMachine.store
             do throws(HoldfastError) {
-                try await maintain(&rounds, status)
+                try await runMaintenanceRound(&rounds, status)
             } catch {
                 // `closed` is harmless if a snapshot was installed during this round, because that closes the previous
                 // store.
@@ -49,7 +49,7 @@ extension Replica {
         return nil
     }
 
-    private func maintain(_ rounds: inout Rounds, _ status: StoreRounds) async throws(HoldfastError) {
+    private func runMaintenanceRound(_ rounds: inout Rounds, _ status: StoreRounds) async throws(HoldfastError) {
         let stored = try await stateMachine.store.disk.timing { () async throws(HoldfastError) in
             let digests = try await stateMachine.storedDigests()
             let synced = try await sync(rounds.fullDisk) ?? status.last.withLock { $0.synced }

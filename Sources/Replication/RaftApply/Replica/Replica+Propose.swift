@@ -11,19 +11,19 @@ package import ReplayStore
 /// session is opened by the first command, and a new one is opened after an eviction or a rollback.
 ///
 /// Some engines cannot make a proposal conditional on leadership. With those, each leader fences its predecessors by
-/// expiring their sessions, which are never reopened: see ``takeOver()``.
+/// expiring their sessions, which are never reopened: see ``fenceEarlierLeaders()``.
 package final class ReplicaSession: Sendable {
     private struct State: Sendable {
         var session: SessionID?
         /// The replica's count of rollbacks before the session was opened.
         var rollbacks = 0
         /// Whether a later leader has expired the session.
-        var isOver = false
-        var next: UInt64 = 1
+        var isExpired = false
+        var nextSequence: UInt64 = 1
         /// The sequence numbers of the commands in flight.
-        var open: Set<UInt64> = []
+        var inFlight: Set<UInt64> = []
 
-        var respondedBelow: UInt64 { open.min() ?? next }
+        var respondedBelow: UInt64 { inFlight.min() ?? nextSequence }
     }
 
     private let replica: Replica
@@ -39,19 +39,19 @@ package final class ReplicaSession: Sendable {
     }
 
     /// Whether a later leader or a rollback has expired this session, so that none of its commands can be executed.
-    var isOver: Bool {
+    var isExpired: Bool {
         let rollbacks = replica.rollbacks
-        return state.withLock { $0.isOver || $0.rollbacks != rollbacks }
+        return state.withLock { $0.isExpired || $0.rollbacks != rollbacks }
     }
 
     /// The session for the next command; nil if one must be opened, which a leader does only once.
-    private var usable: SessionID? {
+    private var usableSession: SessionID? {
         let rollbacks = replica.rollbacks
-        return state.withLock { $0.rollbacks == rollbacks || endsWithLead ? $0.session : nil }
+        return state.withLock { $0.rollbacks == rollbacks || expiresWithLeadership ? $0.session : nil }
     }
 
     /// Whether this is a leader's session that the next leader will expire.
-    private var endsWithLead: Bool {
+    private var expiresWithLeadership: Bool {
         guard leadership != nil, case .callbacks = replica.source else { return false }
         return true
     }
@@ -59,16 +59,16 @@ package final class ReplicaSession: Sendable {
     /// Fences earlier leaders by expiring their sessions.
     ///
     /// Does nothing if the engine checks the leadership itself.
-    func takeOver() async throws(HoldfastError) {
-        guard endsWithLead else { return }
-        try await replica.endLeaders(before: try await current())
+    func fenceEarlierLeaders() async throws(HoldfastError) {
+        guard expiresWithLeadership else { return }
+        try await replica.fenceLeaders(before: try await openIfNeeded())
     }
 
     /// Executes a command on every replica, and returns its outcome; throws if the command was refused.
     package func execute(_ command: FailoverCommand) async throws(HoldfastError) -> FailoverOutcome {
         let rollbacks = replica.rollbacks
-        let outcome = try await replica.admitting(command) { () async throws(HoldfastError) in
-            try await run { (id, respondedBelow) async throws(HoldfastError) in
+        let outcome = try await replica.withSpaceAdmission(for: command) { () async throws(HoldfastError) in
+            try await withProposalID { (id, respondedBelow) async throws(HoldfastError) in
                 try await replica.propose(command, as: id, respondedBelow: respondedBelow, while: leadership).outcome
             }
         }
@@ -85,22 +85,28 @@ package final class ReplicaSession: Sendable {
 
     /// Makes every replica store its digest at one entry, and returns the index of that entry.
     package func checkDigest() async throws(HoldfastError) -> UInt64 {
-        try await run { (id, respondedBelow) async throws(HoldfastError) in
-            let index = try await replica.send(CommandEnvelope.checkDigest, [], id, respondedBelow, leadership).index
+        try await withProposalID { (id, respondedBelow) async throws(HoldfastError) in
+            let index = try await replica.propose(
+                kind: CommandEnvelope.checkDigest,
+                payload: [],
+                as: id,
+                respondedBelow: respondedBelow,
+                while: leadership
+            ).index
             // A retry may have put the command in the log more than once. Only the first copy stored a digest, so
             // return the index of that digest instead of the index of the last copy.
             return try await replica.stateMachine.storedDigests().keys.filter { $0 <= index }.max() ?? index
         }
     }
 
-    private func run<Value: Sendable>(
+    private func withProposalID<Value: Sendable>(
         _ body: @Sendable (ProposalID, _ respondedBelow: UInt64) async throws(HoldfastError) -> Value
     ) async throws(HoldfastError) -> Value {
-        let session = try await current()
+        let session = try await openIfNeeded()
         let numbers = try state.withLock { (state) throws(HoldfastError) -> (UInt64, UInt64)? in
             // Another task may have replaced the session, and with it the sequence numbers.
             guard state.session == session else { return nil }
-            let sequence = state.next
+            let sequence = state.nextSequence
             guard sequence - state.respondedBelow < ReplicationLimits.sessionWindow else {
                 throw HoldfastError(
                     code: .overloaded,
@@ -109,43 +115,43 @@ package final class ReplicaSession: Sendable {
                         + "Nothing was proposed. Wait for that command to complete, and retry."
                 )
             }
-            state.next += 1
-            let isNew = state.open.insert(sequence).inserted
+            state.nextSequence += 1
+            let isNew = state.inFlight.insert(sequence).inserted
             assert(isNew, "the sequence number \(sequence) of \(session) is used twice")
             return (sequence, state.respondedBelow)
         }
-        guard let (sequence, respondedBelow) = numbers else { return try await run(body) }
+        guard let (sequence, respondedBelow) = numbers else { return try await withProposalID(body) }
         defer {
             // Release the sequence number even if the outcome is unknown. Once the session's low-water mark,
             // `respondedBelow`, passes it, the replicas will not execute a delayed copy of the command.
-            state.withLock { state in if state.session == session { state.open.remove(sequence) } }
+            state.withLock { state in if state.session == session { state.inFlight.remove(sequence) } }
         }
         do throws(HoldfastError) {
             return try await body(ProposalID(session: session, sequence: sequence), respondedBelow)
         } catch {
-            if error.code == .sessionExpired { forget(session) }
+            if error.code == .sessionExpired { markExpired(session) }
             throw error
         }
     }
 
-    private func forget(_ session: SessionID) {
+    private func markExpired(_ session: SessionID) {
         state.withLock { state in
             guard state.session == session else { return }
-            if endsWithLead { state.isOver = true } else { state = State() }
+            if expiresWithLeadership { state.isExpired = true } else { state = State() }
         }
     }
 
-    private func current() async throws(HoldfastError) -> SessionID {
-        if let usable { return usable }
+    private func openIfNeeded() async throws(HoldfastError) -> SessionID {
+        if let usableSession { return usableSession }
         do {
             try await opening.take()
         } catch {
             throw HoldfastError.notProposed
         }
         defer { opening.give() }
-        if let usable { return usable }
+        if let usableSession { return usableSession }
         let rollbacks = replica.rollbacks
-        let session = try await replica.openSession(ofLeader: endsWithLead)
+        let session = try await replica.openSession(ofLeader: expiresWithLeadership)
         state.withLock { $0 = State(session: session, rollbacks: rollbacks) }
         return session
     }
@@ -170,7 +176,13 @@ extension Replica {
         respondedBelow: UInt64,
         while leadership: Leadership? = nil
     ) async throws(HoldfastError) -> (outcome: FailoverOutcome, index: UInt64) {
-        try await send(command.kind, command.encoded(), id, respondedBelow, leadership)
+        try await propose(
+            kind: command.kind,
+            payload: command.encoded(),
+            as: id,
+            respondedBelow: respondedBelow,
+            while: leadership
+        )
     }
 
     /// Opens a client session, within which the replicas deduplicate commands, by proposing an entry to the log.
@@ -180,16 +192,22 @@ extension Replica {
         let nonces = SessionID.leaderNonces
         let nonce = isOfLeader ? UInt64.random(in: nonces) : UInt64.random(in: 1..<nonces.lowerBound)
         let id = ProposalID(session: SessionID(index: 0, nonce: nonce), sequence: 0)
-        let index = try await send(CommandEnvelope.openSession, [], id, 0, nil).index
+        let index = try await propose(
+            kind: CommandEnvelope.openSession,
+            payload: [],
+            as: id,
+            respondedBelow: 0,
+            while: nil
+        ).index
         return SessionID(index: index, nonce: nonce)
     }
 
-    func send(
-        _ kind: UInt8,
-        _ payload: [UInt8],
-        _ id: ProposalID,
-        _ respondedBelow: UInt64,
-        _ leadership: Leadership?
+    func propose(
+        kind: UInt8,
+        payload: [UInt8],
+        as id: ProposalID,
+        respondedBelow: UInt64,
+        while leadership: Leadership?
     ) async throws(HoldfastError) -> (outcome: FailoverOutcome, index: UInt64) {
         if let failure = stateMachine.failure { throw failure }
         try checkDisk()
@@ -201,7 +219,7 @@ extension Replica {
                     + "Split it."
             )
         }
-        guard proposals.enter(payload.count) else {
+        guard proposals.admit(bytes: payload.count) else {
             throw HoldfastError(
                 code: .overloaded,
                 message:
@@ -210,32 +228,39 @@ extension Replica {
                     + "complete, and retry."
             )
         }
-        defer { proposals.leave(payload.count) }
+        defer { proposals.release(bytes: payload.count) }
         let started = clock.source.elapsedMilliseconds
-        try await waitForPresent(since: started)
+        try await waitUntilCaughtUp(since: started)
         let parts = Self.parts(of: payload)
         // Register for the outcome before the first attempt, because it may arrive even if the attempt seems to have
         // failed.
         let last = ProposalID(session: id.session, sequence: id.sequence, part: UInt32(parts.count - 1))
-        proposals.expect(last)
-        defer { proposals.forget(last) }
+        proposals.register(last)
+        defer { proposals.unregister(last) }
         // Track whether any attempt may have reached the log. If so, the failure of a later attempt does not prove that
         // the command was not executed, and must be reported as `outcomeUnknown`.
-        var mayBeThere = false
+        var mayBeInLog = false
         var wait = Backoff()
         while true {
             do throws(HoldfastError) {
-                return try await attempt(kind, parts, id, respondedBelow, leadership, since: started)
+                return try await proposeOnce(
+                    kind: kind,
+                    parts: parts,
+                    as: id,
+                    respondedBelow: respondedBelow,
+                    while: leadership,
+                    since: started
+                )
             } catch {
-                mayBeThere = mayBeThere || error.code == .outcomeUnknown
+                mayBeInLog = mayBeInLog || error.code == .outcomeUnknown
                 // These two errors come from the state machine's session table, not from a failed attempt to reach the
                 // log. They are the command's final outcome, so throw them unchanged.
                 guard error.code != .sessionExpired, error.code != .overloaded else { throw error }
                 let isRetried = (error.isOutage || error.code == .partMissing) && stateMachine.failure == nil
                 let left = options.proposalMilliseconds - (clock.source.elapsedMilliseconds - started)
                 guard isRetried, left > 0, !Task.isCancelled else {
-                    guard mayBeThere, error.code != .outcomeUnknown else { throw error }
-                    throw Self.unknown(id, error.message)
+                    guard mayBeInLog, error.code != .outcomeUnknown else { throw error }
+                    throw Self.outcomeUnknownError(id, error.message)
                 }
             }
             await wait.pause(clock.source)
@@ -245,7 +270,7 @@ extension Replica {
     /// The maximum size of a command across all its parts, which allows for an append of 64 MiB plus overhead.
     private static let payloadBytesMax = 80 << 20
 
-    private static func unknown(_ id: ProposalID, _ why: String) -> HoldfastError {
+    private static func outcomeUnknownError(_ id: ProposalID, _ why: String) -> HoldfastError {
         HoldfastError(
             code: .outcomeUnknown,
             message:
@@ -262,12 +287,12 @@ extension Replica {
         return stride(from: 0, to: payload.count, by: most).map { payload[$0..<min($0 + most, payload.count)] }
     }
 
-    private func attempt(
-        _ kind: UInt8,
-        _ parts: [ArraySlice<UInt8>],
-        _ id: ProposalID,
-        _ respondedBelow: UInt64,
-        _ leadership: Leadership?,
+    private func proposeOnce(
+        kind: UInt8,
+        parts: [ArraySlice<UInt8>],
+        as id: ProposalID,
+        respondedBelow: UInt64,
+        while leadership: Leadership?,
         since started: Int64
     ) async throws(HoldfastError) -> (outcome: FailoverOutcome, index: UInt64) {
         let last = ProposalID(session: id.session, sequence: id.sequence, part: UInt32(parts.count - 1))
@@ -291,24 +316,28 @@ extension Replica {
         if stateMachine.applied.index >= index, !proposals.hasOutcome(of: last) {
             let stored: ProposalOutcome?
             do throws(HoldfastError) { stored = try await stateMachine.outcome(of: last, at: index) } catch {
-                throw Self.unknown(id, "this replica cannot read the outcome (\(error.code)).")
+                throw Self.outcomeUnknownError(id, "this replica cannot read the outcome (\(error.code)).")
             }
-            if let stored { return (try read(stored, of: id), index) }
+            if let stored { return (try decodeOutcome(stored, of: id), index) }
         }
         switch await proposals.wait(for: last, until: started + options.proposalMilliseconds, clock.source) {
-        case .outcome(let outcome): return (try read(outcome, of: id), index)
-        case .again: throw Self.unknown(id, "this replica has installed a snapshot, or is waiting for disk space.")
+        case .outcome(let outcome): return (try decodeOutcome(outcome, of: id), index)
+        case .retry:
+            throw Self.outcomeUnknownError(id, "this replica has installed a snapshot, or is waiting for disk space.")
         case .ended(let failure):
             // The command is in the log, so the other replicas will execute it. Do not reuse the failure's message,
             // which may say that nothing was changed.
-            var unknown = Self.unknown(id, "this replica has \(failure.map { "stopped (\($0.code))" } ?? "ended").")
+            var unknown = Self.outcomeUnknownError(
+                id,
+                "this replica has \(failure.map { "stopped (\($0.code))" } ?? "ended")."
+            )
             unknown.cause = failure?.code
             throw unknown
-        case .timeout: throw Self.unknown(id, "this replica has not applied index \(index) in time.")
+        case .timeout: throw Self.outcomeUnknownError(id, "this replica has not applied index \(index) in time.")
         }
     }
 
-    private func read(_ outcome: ProposalOutcome, of id: ProposalID) throws(HoldfastError) -> FailoverOutcome {
+    private func decodeOutcome(_ outcome: ProposalOutcome, of id: ProposalID) throws(HoldfastError) -> FailoverOutcome {
         switch outcome {
         case .executed(let bytes):
             return try format("The outcome of \(id)") { () throws(FormatError) in

@@ -28,7 +28,7 @@ extension Replica {
         case .linearizable: index = try await engine.barrier()
         }
         if index > stateMachine.applied.index { try checkDisk() }
-        if case .callbacks(let engine) = source { engine.handed.flush(through: index) }
+        if case .callbacks(let engine) = source { engine.applyQueue.flush(through: index) }
         guard await applied.wait(for: index) else {
             if let failure = stateMachine.failure { throw failure }
             try checkDisk()
@@ -56,7 +56,7 @@ final class AppliedSignal: Sendable {
 
     init(_ index: UInt64) { state = Lock(State(index: index)) }
 
-    func reach(_ index: UInt64) {
+    func advance(to index: UInt64) {
         let ready = state.withLock { state -> [CheckedContinuation<Bool, Never>] in
             state.index = max(state.index, index)
             let ready = state.waiting.filter { $0.index <= state.index }

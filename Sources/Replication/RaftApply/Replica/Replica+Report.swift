@@ -28,18 +28,18 @@ extension Replica {
                     try await measureEarlierEntries(log)
                     try await checkReports(condition.withLock { $0.table.members.map(\.report) }, log)
                 }
-                try await engine.report(report(stored))
+                try await engine.report(makeReport(stored))
                 let now = clock.steadyMilliseconds
                 condition.withLock { $0.reportedAt = now }
                 try compareDigests(stored.digests, try await readMembers().members.map(\.report))
-                await discardHistoryWhereDue()
+                await discardHistoryIfDue()
             } catch {
                 guard error.isOutage else { return stateMachine.stop(error) }
             }
         }
     }
 
-    func report(_ stored: StoreStatus) -> MemberReport {
+    func makeReport(_ stored: StoreStatus) -> MemberReport {
         let newest = stored.digests.max { $0.key < $1.key }
         var report = MemberReport(
             member: options.name,
@@ -74,11 +74,11 @@ extension Replica {
             let (now, wall) = (clock.steadyMilliseconds, clock.source.wallMilliseconds)
             let time = max(clock.now.time, Timestamp(milliseconds: wall))
             condition.table.update(reports, now: now, time: time, isComplete: isComplete)
-            condition.noteBacklog(applied: applied, now: now)
+            condition.recordBacklog(applied: applied, now: now)
             let table = condition.table
             if isComplete, table.isAlone { clock.acceptPauses() }
-            let agreed = table.agreedOffset(own: wall - clock.steadyMilliseconds, votesMin: votesMin)
-            clock.agree(on: agreed, peers: table.peerOffset)
+            let agreed = table.majorityOffset(own: wall - clock.steadyMilliseconds, votesMin: votesMin)
+            clock.setWallClockBounds(majority: agreed, peers: table.peerOffset)
             admission.withLock { $0.update(table.live) }
             return table
         }
@@ -92,8 +92,8 @@ extension Replica {
     /// Makes sure that the clock has the log's time, before a proposal that began at `started` gets its timestamp.
     func confirmTime(since started: Int64) async throws(HoldfastError) {
         // Only the first command of the log may use the wall clock, not the first one of an empty replica.
-        if stateMachine.applied.index == 0, progress.withLock({ $0.end == nil }) {
-            try await waitToApply(try await engine.barrier(), since: started)
+        if stateMachine.applied.index == 0, progress.withLock({ $0.catchUpIndex == nil }) {
+            try await waitUntilApplied(try await engine.barrier(), since: started)
         }
         // After all members were down, the log's time must jump before the first write. Otherwise that write would seem
         // to be as old as the outage.
@@ -125,7 +125,7 @@ extension Replica {
         async throws(HoldfastError) -> [LogGrowth.Span]
     {
         var spans: [LogGrowth.Span] = []
-        try await reading {
+        try await mappingLogErrors {
             for try await delivery in log.entries(after: first) {
                 guard case .entries(let entries) = delivery else { return }
                 spans += entries.filter { $0.index <= last }.map(LogGrowth.Span.init)
@@ -138,7 +138,7 @@ extension Replica {
     /// Lets the engine discard old reports.
     ///
     /// Every member does this, because there are reports even without a leader.
-    private func discardHistoryWhereDue() async {
+    private func discardHistoryIfDue() async {
         let elapsed = clock.source.elapsedMilliseconds
         guard case .log(let log, _) = source, duties.withLock({ $0.discarding.isDue(at: elapsed) }) else { return }
         do throws(HoldfastError) {
@@ -146,7 +146,9 @@ extension Replica {
             try await log.discardHistory(at: clock.now.time.milliseconds, olderThan: age)
             duties.withLock { $0.discarding = RetryState() }
         } catch {
-            guard duties.withLock({ $0.discarding.failed(error, at: elapsed) }), !Task.isCancelled else { return }
+            guard duties.withLock({ $0.discarding.recordFailure(error, at: elapsed) }), !Task.isCancelled else {
+                return
+            }
             options.logger.warning(
                 "The history of the log cannot be compacted, and is growing; retrying",
                 metadata: ["holdfast.error": "\(error)"]

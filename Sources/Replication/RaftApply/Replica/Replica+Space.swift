@@ -27,7 +27,7 @@ extension Replica {
     }
 
     /// Runs `propose`, unless the command would make the store larger than some replica's disk allows.
-    func admitting(_ command: FailoverCommand, _ propose: () async throws(HoldfastError) -> FailoverOutcome)
+    func withSpaceAdmission(for command: FailoverCommand, _ propose: () async throws(HoldfastError) -> FailoverOutcome)
         async throws(HoldfastError) -> FailoverOutcome
     {
         guard let (size, purpose) = try await growth(by: command), size > 0 else { return try await propose() }
@@ -108,7 +108,7 @@ extension Replica {
         }
         // The entries before the one that did not fit were committed, but their outcomes were not delivered, so wake
         // the callers that are waiting for them.
-        hasNewState()
+        notifyStateReplaced()
         return true
     }
 

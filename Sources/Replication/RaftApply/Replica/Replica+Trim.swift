@@ -17,17 +17,17 @@ extension Replica {
     }
 
     /// Publishes a snapshot and trims the log, if either is due.
-    func maintain(
+    func snapshotAndTrim(
         _ log: any ReplicatedLog,
-        _ transport: (any SnapshotTransport)?,
-        _ session: ReplicaSession,
-        _ attempts: inout SnapshotAttempts
+        transport: (any SnapshotTransport)?,
+        session: ReplicaSession,
+        attempts: inout SnapshotAttempts
     ) async throws(HoldfastError) {
         var retention = retention(hasTransport: transport != nil)
         if let transport {
             retention.snapshot = try await log.newestSnapshot()
             let live = try await stateMachine.store.pageBytes().live
-            let isMissed = attempts.isMissed(
+            let isMissed = attempts.isNeededByMember(
                 retention,
                 applied: stateMachine.applied.index,
                 trimmed: growth.withLock { $0.trimmedThrough }
@@ -38,7 +38,7 @@ extension Replica {
                 retention.snapshot = try await log.newestSnapshot()
             }
         }
-        try await trimWhereDue(log, retention)
+        try await trimIfDue(log, retention)
     }
 
     /// Publishes a snapshot, and returns whether it did.
@@ -58,7 +58,7 @@ extension Replica {
         do throws(HoldfastError) {
             try await publishSnapshot(through: transport)
         } catch {
-            if retry.failed(error, at: now), !Task.isCancelled {
+            if retry.recordFailure(error, at: now), !Task.isCancelled {
                 options.logger.warning(
                     "A snapshot cannot be published; retrying",
                     metadata: ["holdfast.error": "\(error)"]
@@ -89,18 +89,18 @@ extension Replica {
     /// Trims the log if a trim is due, and records a failure.
     ///
     /// A failed trim only lets the log grow, so this member remains the leader and retries after 10 s.
-    private func trimWhereDue(_ log: any ReplicatedLog, _ retention: LogRetention) async throws(HoldfastError) {
+    private func trimIfDue(_ log: any ReplicatedLog, _ retention: LogRetention) async throws(HoldfastError) {
         let now = clock.source.elapsedMilliseconds
         guard duties.withLock({ $0.trimming.isDue(at: now) }) else { return }
         do throws(HoldfastError) {
             if let through = growth.withLock({ retention.trimIndex($0) }) {
                 try await log.trim(through: through)
-                growth.withLock { $0.trimmed(through: through) }
+                growth.withLock { $0.recordTrim(through: through) }
             }
             duties.withLock { $0.trimming = RetryState() }
         } catch {
             guard error.isOutage else { throw error }
-            guard duties.withLock({ $0.trimming.failed(error, at: now) }) else { return }
+            guard duties.withLock({ $0.trimming.recordFailure(error, at: now) }) else { return }
             options.logger.warning(
                 "The log cannot be trimmed, and is growing; retrying",
                 metadata: ["holdfast.error": "\(error)"]
@@ -119,7 +119,7 @@ struct RetryState: Sendable {
     func isDue(at elapsed: Int64) -> Bool { failure == nil || elapsed - failedAt >= Self.pauseMilliseconds }
 
     /// Records a failure; returns true for the first one since the last success.
-    mutating func failed(_ error: HoldfastError, at elapsed: Int64) -> Bool {
+    mutating func recordFailure(_ error: HoldfastError, at elapsed: Int64) -> Bool {
         defer { (failure, failedAt) = (error, elapsed) }
         return failure == nil
     }
@@ -137,7 +137,7 @@ struct SnapshotAttempts {
     private static let roundsMax = 10
 
     /// Whether to publish a new snapshot for a member that cannot use the newest one, which may be lost or too old.
-    mutating func isMissed(_ retention: LogRetention, applied: UInt64, trimmed: UInt64) -> Bool {
+    mutating func isNeededByMember(_ retention: LogRetention, applied: UInt64, trimmed: UInt64) -> Bool {
         guard let index = retention.members.compactMap(\.missingSnapshot).max(), index <= applied,
             index == retention.snapshotIndex
         else { return false }

@@ -76,7 +76,7 @@ public final class Replica: Sendable {
     let clock: LogClock
     let applied: AppliedSignal
     let proposals: ProposalTable
-    let board = ConsumerRegistry()
+    let consumers = ConsumerRegistry()
     let leases: LeaseTracker
     let whileLeading: (@Sendable (Replica) async throws -> Void)?
 
@@ -88,9 +88,9 @@ public final class Replica: Sendable {
     let growth: Lock<LogGrowth>
     let admission = Lock(SpaceAdmission())
     /// When this member last heard from each region, on its steady clock.
-    let heard = Lock<[RegionID: Int64]>([:])
+    let lastHeartbeats = Lock<[RegionID: Int64]>([:])
     /// The allocator of identities for writes that are appended without one; nil until the first such append.
-    let numbers = Lock<ReplicaNumbers?>(nil)
+    let identityAllocator = Lock<IdentityAllocator?>(nil)
     let servedBatches = Lock<[RegionID: ServedBatch]>([:])
     /// Held while entries are applied, and while another store replaces the current one.
     let storeChanges = AsyncSemaphore(1)
@@ -107,7 +107,7 @@ public final class Replica: Sendable {
     /// does not know the index, and always returns nil. To wait for such a replica to catch up, make a linearizable
     /// read.
     public var catchingUpTo: UInt64? {
-        guard let last = progress.withLock({ $0.end }), last > stateMachine.applied.index else { return nil }
+        guard let last = progress.withLock({ $0.catchUpIndex }), last > stateMachine.applied.index else { return nil }
         return last
     }
 
@@ -155,16 +155,23 @@ public final class Replica: Sendable {
         whileLeading: (@Sendable (Replica) async throws -> Void)? = nil,
         time: any TimeSource = SystemTime()
     ) {
-        self.init(stateMachine, log, .log(log, transport), options, whileLeading, time)
+        self.init(
+            stateMachine: stateMachine,
+            engine: log,
+            source: .log(log, transport),
+            options: options,
+            whileLeading: whileLeading,
+            time: time
+        )
     }
 
     init(
-        _ stateMachine: FailoverStateMachine,
-        _ engine: any ConsensusEngine,
-        _ source: Source,
-        _ options: ReplicaOptions,
-        _ whileLeading: (@Sendable (Replica) async throws -> Void)?,
-        _ time: any TimeSource
+        stateMachine: FailoverStateMachine,
+        engine: any ConsensusEngine,
+        source: Source,
+        options: ReplicaOptions,
+        whileLeading: (@Sendable (Replica) async throws -> Void)?,
+        time: any TimeSource
     ) {
         self.whileLeading = whileLeading
         self.stateMachine = stateMachine
@@ -190,16 +197,16 @@ public final class Replica: Sendable {
         let failure = await withTaskGroup(of: HoldfastError?.self) { group in
             group.addTask {
                 switch self.source {
-                case .log(let log, let transport): await self.follow(log, transport)
-                case .callbacks(let engine): await self.follow(engine)
+                case .log(let log, let transport): await self.runApplyLoop(log, transport: transport)
+                case .callbacks(let engine): await self.runApplyLoop(engine)
                 }
             }
             // A plug applies entries on a thread of its own. If the disk blocks it, the other tasks must go on.
             let executor: (any TaskExecutor)? = if case .callbacks = source { globalConcurrentExecutor } else { nil }
             let status = StoreRounds(synced: stateMachine.applied.index)
-            group.addTask(executorPreference: executor) { await self.maintain(status) }
+            group.addTask(executorPreference: executor) { await self.runStoreMaintenance(status) }
             group.addTask(executorPreference: executor) { await self.exchangeReports(status) }
-            group.addTask(executorPreference: executor) { await self.lead() }
+            group.addTask(executorPreference: executor) { await self.runElectionLoop() }
             for loop in [assessCondition, watchRegions] {
                 group.addTask(executorPreference: executor) {
                     await loop()
@@ -237,7 +244,7 @@ struct Backoff: Sendable {
 
 extension Replica {
     /// Applies the log until the task is cancelled, or until an error stops the replica.
-    func follow(_ log: any ReplicatedLog, _ transport: (any SnapshotTransport)?) async -> HoldfastError? {
+    func runApplyLoop(_ log: any ReplicatedLog, transport: (any SnapshotTransport)?) async -> HoldfastError? {
         var wait = Backoff()
         let outage = LogThrottle()
         while !Task.isCancelled {
@@ -247,12 +254,13 @@ extension Replica {
                 if outage.end() { options.logger.notice("The log is reachable again") }
                 if let transport { try await catchUpBySnapshot(log, transport) }
                 var compacted: UInt64?
-                try await reading {
+                try await mappingLogErrors {
                     compacted = try await withTaskExecutorPreference(self.options.executor) {
                         try await self.applyEntries(log)
                     }
                 }
-                if let compacted, try await !takeSnapshot(beyond: compacted, log, transport) {
+                if let compacted, try await !installRequiredSnapshot(beyond: compacted, log: log, transport: transport)
+                {
                     await wait.pause(clock.source)
                 } else {
                     wait = Backoff()
@@ -294,7 +302,7 @@ extension Replica {
                 }
                 // Count them first: after a full disk, the entries that did fit are not delivered again.
                 growth.withLock { $0.add(entries) }
-                try await storeChanges.with { try await take(entries) }
+                try await storeChanges.with { try await apply(entries) }
             case .compacted(let index): return index
             }
         }
@@ -302,12 +310,12 @@ extension Replica {
     }
 
     /// Runs `body`, which reads the log, ignoring cancellation and converting unknown errors to `logUnavailable`.
-    func reading(_ body: () async throws -> Void) async throws(HoldfastError) {
+    func mappingLogErrors(_ body: () async throws -> Void) async throws(HoldfastError) {
         do {
             try await body()
         } catch let error as HoldfastError {
             // Only `checkHistory` decides that the log has lost commands.
-            throw error.code == .logWentBack ? Self.unconfirmed(error) : error
+            throw error.code == .logWentBack ? Self.unconfirmedLossError(error) : error
         } catch is CancellationError {
             return
         } catch {
@@ -316,15 +324,15 @@ extension Replica {
     }
 
     /// Applies entries, and delivers the outcomes of this process's proposals.
-    func take(_ entries: [LogEntry]) async throws(HoldfastError) {
+    func apply(_ entries: [LogEntry]) async throws(HoldfastError) {
         // On a full disk, apply entries one at a time. An acknowledgement can free space, so it must not be rolled back
         // together with an append that follows it.
         for batch in isWaitingForSpace ? entries.map({ [$0] }) : [entries] {
             let results = try await stateMachine.apply(batch, survivesFullDisk: true)
             assert(results.count == batch.count, "\(batch.count) entries have \(results.count) results")
-            clock.applied(stateMachine.time)
+            clock.recordApplied(stateMachine.time)
             for result in results { proposals.resolve(result) }
-            applied.reach(stateMachine.applied.index)
+            applied.advance(to: stateMachine.applied.index)
         }
         endWaitingForSpace()
     }

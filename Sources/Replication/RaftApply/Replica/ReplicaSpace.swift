@@ -59,8 +59,8 @@ public struct ReplicaSpace: Sendable, Hashable, Codable {
 /// all replicas, so appends that were applied after a report still count against its limit. Dead letters are not part
 /// of that size, so a command that rewrites entries is counted separately until the reports include it.
 ///
-/// Each member compresses an application's own appends itself, so their stored sizes can differ. A refusal can then come
-/// earlier, or as late as the first report that shows no space beyond the reserve.
+/// Each member compresses an application's own appends itself, so their stored sizes can differ. A refusal can then
+/// come earlier, or as late as the first report that shows no space beyond the reserve.
 struct SpaceAdmission: Sendable {
     /// The member whose disk allows the smallest total queue size, among those that are still reporting.
     private var tightest: (member: String, space: ReplicaSpace)?
@@ -90,7 +90,9 @@ struct SpaceAdmission: Sendable {
         if let (member, space) = tightest, queueBytes + wanted > space.queueBytesMax {
             // Half of the space that is reserved for acknowledgements stays free in any case.
             let needed = ReplicaSpace.amplification * wanted + ReplicaSpace.margin(space.totalBytes) / 2
-            guard purpose == .delivery, needed <= space.freeBytes else { throw Self.full(member, space, purpose) }
+            guard purpose == .delivery, needed <= space.freeBytes else {
+                throw Self.diskFullError(member: member, space: space, purpose: purpose)
+            }
         }
         inFlight += bytes
     }
@@ -112,7 +114,7 @@ struct SpaceAdmission: Sendable {
         case delivery
     }
 
-    private static func full(_ member: String, _ space: ReplicaSpace, _ purpose: Purpose) -> HoldfastError {
+    private static func diskFullError(member: String, space: ReplicaSpace, purpose: Purpose) -> HoldfastError {
         let state =
             "\(space.freeBytes >> 20) MiB are free\(space.location.map { " in " + $0 } ?? ""), and "
             + "\(space.reserveBytes >> 20) MiB are reserved for a snapshot and for acknowledgements"

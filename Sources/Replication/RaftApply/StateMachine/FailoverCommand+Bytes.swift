@@ -223,12 +223,12 @@ extension FailoverCommand {
 
     private static func decode(_ kind: Kind, _ reader: inout ByteReader) throws(FormatError) -> Self {
         switch kind {
-        case .configure, .configureWithLease: return try configure(&reader, hasLease: kind == .configureWithLease)
+        case .configure, .configureWithLease: return try decodeConfigure(&reader, hasLease: kind == .configureWithLease)
         case .setLease: return .setLease(try reader.flag("lease") ? try reader.signed("lease") : nil)
         case .closing: return .closing(try PendingChangeStep(&reader))
         case .heartbeat: return .heartbeat(try reader.region("region"))
         case .clearResync: return .clearResync(try reader.region("region"))
-        case .observe: return try observe(&reader)
+        case .observe: return try decodeObserve(&reader)
         case .demoteAndPromote:
             return .demoteAndPromote(try reader.region("region"), ifEpoch: try reader.epoch())
         case .switchover: return .switchover(try reader.region("region"), ifEpoch: try reader.epoch())
@@ -250,14 +250,14 @@ extension FailoverCommand {
         case .appendMoved:
             return .appendMoved(try reader.region("region"), try reader.frames(), try MoveReceipt(&reader))
         case .wal: return .wal(try WALCommand(&reader))
-        case .withContext: return try withContext(&reader)
-        case .remove, .removeSelected: return try remove(&reader, isSelective: kind == .removeSelected)
+        case .withContext: return try decodeWithContext(&reader)
+        case .remove, .removeSelected: return try decodeRemove(&reader, isSelective: kind == .removeSelected)
         case .appendRequeued: return .appendRequeued(try reader.regions(), try reader.frames(), try Requeue(&reader))
         case .markResync: return .markResync(try reader.region("region"))
-        case .acknowledge: return try acknowledge(&reader)
+        case .acknowledge: return try decodeAcknowledge(&reader)
         case .drain:
             return .drain(try reader.region("region"), max: try reader.number(UInt32.self, "most entries"))
-        case .setLimits: return .setLimits(try reader.region("region"), try limits(&reader))
+        case .setLimits: return .setLimits(try reader.region("region"), try decodeLimits(&reader))
         case .setTotalLimits:
             let fields = try reader.field("total limits")
             return .setTotalLimits(try TotalLimits(decoding: fields.span))
@@ -265,7 +265,7 @@ extension FailoverCommand {
             let region = try reader.region("region")
             let fields = try reader.field("settings")
             return .setReplaySettings(region, try ReplaySettings(decoding: fields.span))
-        case .park: return try park(&reader)
+        case .park: return try decodePark(&reader)
         case .retryDead, .dropDead:
             let region = try reader.region("region")
             let selection = try reader.selection()
@@ -289,17 +289,17 @@ extension FailoverCommand {
         }
     }
 
-    private static func configure(_ reader: inout ByteReader, hasLease: Bool) throws(FormatError) -> Self {
+    private static func decodeConfigure(_ reader: inout ByteReader, hasLease: Bool) throws(FormatError) -> Self {
         let fields = try reader.field("configuration")
         var configuration = try ControllerRows.configuration(decoding: fields.span)
         var limits: QueueLimits?
-        if try reader.flag("limits") { limits = try Self.limits(&reader) }
+        if try reader.flag("limits") { limits = try Self.decodeLimits(&reader) }
         let (force, ifEpoch) = (try reader.flag("force"), try reader.epoch())
         if hasLease { configuration.leaseMilliseconds = try reader.signed("lease") }
         return .configure(configuration, limits: limits, force: force, ifEpoch: ifEpoch)
     }
 
-    private static func withContext(_ reader: inout ByteReader) throws(FormatError) -> Self {
+    private static func decodeWithContext(_ reader: inout ByteReader) throws(FormatError) -> Self {
         var context = Context(ifEpoch: try reader.epoch())
         if try reader.flag("regions") { context.ifRegions = try reader.regions() }
         if try reader.flag("cause") { context.cause = try LeadCause(&reader) }
@@ -309,7 +309,7 @@ extension FailoverCommand {
         return .withContext(try decode(kind, &reader), context)
     }
 
-    private static func remove(_ reader: inout ByteReader, isSelective: Bool) throws(FormatError) -> Self {
+    private static func decodeRemove(_ reader: inout ByteReader, isSelective: Bool) throws(FormatError) -> Self {
         var step = RemovalStep(try Removal.Intent(&reader), [], isSelective: isSelective)
         for _ in 0..<(try reader.length("ranges", limit: reader.remaining / 16)) {
             step.positions.append(try reader.range())
@@ -317,7 +317,7 @@ extension FailoverCommand {
         return .remove(step)
     }
 
-    private static func observe(_ reader: inout ByteReader) throws(FormatError) -> Self {
+    private static func decodeObserve(_ reader: inout ByteReader) throws(FormatError) -> Self {
         var silences: [RegionSilence] = []
         for _ in 0..<(try reader.number(UInt16.self, "silences")) {
             let region = try reader.region("region")
@@ -326,12 +326,12 @@ extension FailoverCommand {
         return .observe(silences)
     }
 
-    private static func limits(_ reader: inout ByteReader) throws(FormatError) -> QueueLimits {
+    private static func decodeLimits(_ reader: inout ByteReader) throws(FormatError) -> QueueLimits {
         let fields = try reader.field("limits")
         return try RegionRow(decoding: fields.span).limits
     }
 
-    private static func acknowledge(_ reader: inout ByteReader) throws(FormatError) -> Self {
+    private static func decodeAcknowledge(_ reader: inout ByteReader) throws(FormatError) -> Self {
         let region = try reader.region("region")
         let through = try reader.number(UInt64.self, "position")
         var batch: SentBatch?
@@ -345,7 +345,7 @@ extension FailoverCommand {
         return .acknowledge(region, through: through, batch: batch, ifEpoch: try reader.epoch())
     }
 
-    private static func park(_ reader: inout ByteReader) throws(FormatError) -> Self {
+    private static func decodePark(_ reader: inout ByteReader) throws(FormatError) -> Self {
         let region = try reader.region("region")
         let queue = try reader.number(UInt32.self, "queue")
         let first = try reader.number(UInt64.self, "first position")

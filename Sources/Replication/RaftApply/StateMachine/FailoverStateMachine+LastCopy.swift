@@ -29,7 +29,8 @@ extension FailoverStateMachine {
         replica: ReplicaOptions,
         options: StoreOptions = .standard
     ) async throws(HoldfastError) -> FailoverStateMachine {
-        try await open(ReplicaDirectory(path), cluster, options) { () async throws(HoldfastError) in
+        try await open(in: ReplicaDirectory(path), cluster: cluster, options: options) {
+            () async throws(HoldfastError) in
             do {
                 return try await log.canRebuild(replica)
             } catch {
@@ -43,10 +44,13 @@ extension FailoverStateMachine {
     ///
     /// The caller must not run the replica, because nothing has shown yet that the log is still the store's own.
     package static func openWithoutLog(at path: String, options: StoreOptions) async -> FailoverStateMachine? {
-        guard FileSystem.exists(path), let directory = try? ReplicaDirectory(path), let name = try? directory.current(),
+        guard FileSystem.exists(path), let directory = try? ReplicaDirectory(path),
+            let name = try? directory.currentStoreName(),
             case .replicated(let cluster)? = directory.superblock(of: name)?.mode
         else { return nil }
-        return try? await open(directory, cluster, options) { () async throws(HoldfastError) in false }
+        return try? await open(in: directory, cluster: cluster, options: options) { () async throws(HoldfastError) in
+            false
+        }
     }
 }
 
@@ -92,7 +96,7 @@ extension ReplicaDirectory {
                 message: "The replica in '\(path)' does not start until you have chosen a state. \(divergence)"
             )
         }
-        if let name = try current() {
+        if let name = try currentStoreName() {
             guard reason != nil, case .replicated(let own)? = superblock(of: name)?.mode, own != cluster else { return }
             throw HoldfastError(
                 code: .logWentBack,
@@ -102,7 +106,7 @@ extension ReplicaDirectory {
             )
         }
         // Without `CURRENT`, the replica would start empty and delete all stores, so none may ever have had a queue.
-        guard reason == nil, let name = try stores().last(where: { superblock(of: $0)?.nextQueue ?? 1 > 1 }) else {
+        guard reason == nil, let name = try storeNames().last(where: { superblock(of: $0)?.nextQueue ?? 1 > 1 }) else {
             return
         }
         throw HoldfastError(
@@ -114,7 +118,7 @@ extension ReplicaDirectory {
     }
 
     fileprivate func superblock(of name: String) -> Superblock? {
-        try? StoreReader.open(store(name)).withSnapshot { $0.superblock }
+        try? StoreReader.open(storePath(name)).withSnapshot { $0.superblock }
     }
 }
 

@@ -64,7 +64,7 @@ extension FailoverStateMachine {
         }
         guard overNewer || manifest.index > applied.index else { return false }
         let name = try directory.nextName()
-        let place = directory.store(name)
+        let place = directory.storePath(name)
         do throws(HoldfastError) {
             try system { () throws(SystemError) in try FileSystem.makeDirectory(place) }
             let file = place + "/data.mdb"
@@ -76,7 +76,7 @@ extension FailoverStateMachine {
             }
             try manifest.verify(storeAt: place)
             if !overNewer, machine != nil { try Self.checkHasDeployment(storeAt: place, from: manifest.member) }
-            try await replace(with: name)
+            try await switchStore(to: name)
         } catch {
             // If the new store cannot be removed, the next snapshot or start removes it.
             if isStoreCurrent { try? FileSystem.removeTree(place) }

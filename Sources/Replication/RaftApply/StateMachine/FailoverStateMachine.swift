@@ -30,7 +30,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         var failure: HoldfastError?
     }
 
-    private init(_ directory: ReplicaDirectory, _ cluster: [UInt8], _ options: StoreOptions, _ opened: Opened) {
+    private init(directory: ReplicaDirectory, cluster: [UInt8], options: StoreOptions, opened: Opened) {
         self.directory = directory
         path = directory.givenPath
         self.cluster = cluster
@@ -59,14 +59,16 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         cluster: [UInt8],
         options: StoreOptions = .standard
     ) async throws(HoldfastError) -> FailoverStateMachine {
-        try await open(ReplicaDirectory(path), cluster, options) { () async throws(HoldfastError) in true }
+        try await open(in: ReplicaDirectory(path), cluster: cluster, options: options) {
+            () async throws(HoldfastError) in true
+        }
     }
 
     /// Opens a replica; `canRebuild` says whether an empty replica could get the state from elsewhere.
     static func open(
-        _ directory: ReplicaDirectory,
-        _ cluster: [UInt8],
-        _ options: StoreOptions,
+        in directory: ReplicaDirectory,
+        cluster: [UInt8],
+        options: StoreOptions,
         canRebuild: () async throws(HoldfastError) -> Bool
     ) async throws(HoldfastError) -> FailoverStateMachine {
         let path = directory.path
@@ -82,23 +84,35 @@ public final class FailoverStateMachine: OnDiskStateMachine {
             try directory.setAside()
         }
         let opened: Opened
-        if let name = try directory.current() {
+        if let name = try directory.currentStoreName() {
             do throws(HoldfastError) {
-                opened = try await Self.open(directory, name, .existing, cluster, options)
+                opened = try await Self.openStore(
+                    in: directory,
+                    named: name,
+                    opening: .existing,
+                    cluster: cluster,
+                    options: options
+                )
             } catch {
                 guard error.code == .damaged else { throw error }
                 try directory.markNeedsSnapshot("Its store is damaged: \(error)")
-                return try await open(directory, cluster, options, canRebuild: canRebuild)
+                return try await open(in: directory, cluster: cluster, options: options, canRebuild: canRebuild)
             }
         } else {
             let name = try directory.nextName()
             let id = Self.storeID(of: cluster)
             let created = Timestamp(milliseconds: System.wallMilliseconds)
-            opened = try await Self.open(directory, name, .new(id, created: created), cluster, options)
-            try directory.point(to: name)
+            opened = try await Self.openStore(
+                in: directory,
+                named: name,
+                opening: .new(id, created: created),
+                cluster: cluster,
+                options: options
+            )
+            try directory.setCurrentStore(name)
         }
         directory.removeOthers(than: opened.name)
-        return FailoverStateMachine(directory, cluster, options, opened)
+        return FailoverStateMachine(directory: directory, cluster: cluster, options: options, opened: opened)
     }
 
     /// Derives the store ID from the log's identity.
@@ -109,14 +123,14 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         return StoreID(high: hash.high, low: hash.low)
     }
 
-    private static func open(
-        _ directory: ReplicaDirectory,
-        _ name: String,
-        _ opening: ReplayStore.Opening,
-        _ cluster: [UInt8],
-        _ options: StoreOptions
+    private static func openStore(
+        in directory: ReplicaDirectory,
+        named name: String,
+        opening: ReplayStore.Opening,
+        cluster: [UInt8],
+        options: StoreOptions
     ) async throws(HoldfastError) -> Opened {
-        let path = directory.store(name)
+        let path = directory.storePath(name)
         // Compaction and backup preserve the store ID. A load, a restore or a recovery assigns a new one, because the
         // resulting state may no longer match the log.
         func foreignStore() throws(HoldfastError) -> HoldfastError {
@@ -218,7 +232,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         if error.code == .digestMismatch, error.field == HoldfastError.majorityField {
             try? directory.write(error.message, to: ReplicaDirectory.divergedMarker)
         } else if error.code == .needsSnapshot || error.code == .digestMismatch {
-            if error.code == .digestMismatch { try? directory.distrust(name) }
+            if error.code == .digestMismatch { try? directory.markDiverged(name) }
             try? directory.markNeedsSnapshot("\(error)")
         }
         options.logger.critical(
@@ -267,7 +281,9 @@ public final class FailoverStateMachine: OnDiskStateMachine {
             let command = XXH3.hash128(entry.command.span)
             guard entry.index > last.lastCommandIndex else {
                 results += try await batch.commit(to: store, holder)
-                guard entry.index < last.index || command == last.command else { throw Self.conflict(entry.index) }
+                guard entry.index < last.index || command == last.command else {
+                    throw Self.logConflictError(at: entry.index)
+                }
                 results.append(AppliedEntry(index: entry.index, id: nil, outcome: .skipped))
                 continue
             }
@@ -290,7 +306,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         return results + (try await batch.commit(to: store, holder))
     }
 
-    private static func conflict(_ index: UInt64) -> HoldfastError {
+    private static func logConflictError(at index: UInt64) -> HoldfastError {
         HoldfastError(
             code: .logConflict,
             message:
@@ -350,10 +366,16 @@ public final class FailoverStateMachine: OnDiskStateMachine {
     }
 
     /// Makes another store of the directory the current one, and removes the old one.
-    func replace(with name: String) async throws(HoldfastError) {
-        let next = try await Self.open(directory, name, .existing, cluster, options)
+    func switchStore(to name: String) async throws(HoldfastError) {
+        let next = try await Self.openStore(
+            in: directory,
+            named: name,
+            opening: .existing,
+            cluster: cluster,
+            options: options
+        )
         do throws(HoldfastError) {
-            try directory.point(to: name)
+            try directory.setCurrentStore(name)
         } catch {
             await next.store.close()
             // If the rename succeeded and only the directory sync failed, the next start may find either store. The
@@ -370,7 +392,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
     }
 
     /// Whether `CURRENT` can be read and names the open store.
-    var isStoreCurrent: Bool { (try? directory.current()) == storeName }
+    var isStoreCurrent: Bool { (try? directory.currentStoreName()) == storeName }
 }
 
 /// Entries that are applied in one transaction.

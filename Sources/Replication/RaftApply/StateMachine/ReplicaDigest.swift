@@ -28,7 +28,7 @@ struct ReplicaDigest: Sendable {
     }
 
     /// Verifies that the stored checksum of the sessions matches their rows.
-    static func checkSum(_ view: borrowing StoreView) throws(HoldfastError) {
+    static func verifySessionChecksum(_ view: borrowing StoreView) throws(HoldfastError) {
         var (sum, applied) = (Hash128.zero, RaftRows.Applied())
         try view.forEachRaftRow { (subject, key, fields) throws(HoldfastError) in
             switch subject {

@@ -48,7 +48,7 @@ struct ReplicaDirectory: Sendable {
     }
 
     /// The name of the current store; nil if there is none yet.
-    func current() throws(HoldfastError) -> String? {
+    func currentStoreName() throws(HoldfastError) -> String? {
         guard let name = try text(of: Self.pointer, atMost: 256)?.filter({ $0 != "\n" }) else { return nil }
         guard name.hasPrefix(Self.storePrefix), !name.contains("/") else {
             throw HoldfastError(
@@ -70,7 +70,7 @@ struct ReplicaDirectory: Sendable {
     }
 
     /// Makes a store the current one, durably.
-    func point(to name: String) throws(HoldfastError) { try write("\(name)\n", to: Self.pointer) }
+    func setCurrentStore(_ name: String) throws(HoldfastError) { try write("\(name)\n", to: Self.pointer) }
 
     /// Replaces a small file in the directory atomically and durably.
     func write(_ text: String, to name: String) throws(HoldfastError) {
@@ -95,10 +95,10 @@ struct ReplicaDirectory: Sendable {
         return Self.storePrefix + String((numbers.max() ?? 0) + 1)
     }
 
-    func store(_ name: String) -> String { path + "/" + name }
+    func storePath(_ name: String) -> String { path + "/" + name }
 
     /// The names of all stores in the directory, except those that were set aside.
-    func stores() throws(HoldfastError) -> [String] {
+    func storeNames() throws(HoldfastError) -> [String] {
         try system { () throws(SystemError) in try FileSystem.names(in: path) }.filter {
             $0.hasPrefix(Self.storePrefix)
         }
@@ -141,7 +141,7 @@ struct ReplicaDirectory: Sendable {
     }
 
     /// Records durably that the named store has diverged, so that snapshots taken from it are refused from now on.
-    func distrust(_ name: String) throws(HoldfastError) {
+    func markDiverged(_ name: String) throws(HoldfastError) {
         try system { () throws(SystemError) in
             _ = try File(path + "/" + Self.wrongPrefix + number(of: name), O_RDWR | O_CREAT)
             try FileSystem.syncDirectory(path)
@@ -149,16 +149,16 @@ struct ReplicaDirectory: Sendable {
     }
 
     /// Whether the named store was recorded as diverged from the other replicas; it may have been deleted since.
-    func distrusts(_ name: String) -> Bool { FileSystem.exists(path + "/" + Self.wrongPrefix + number(of: name)) }
+    func hasDiverged(_ name: String) -> Bool { FileSystem.exists(path + "/" + Self.wrongPrefix + number(of: name)) }
 
     private func number(of store: String) -> Substring { store.dropFirst(Self.storePrefix.count) }
 
     /// Renames the current store, so that the replica starts with an empty one.
     func setAside() throws(HoldfastError) {
-        let name = try current()
+        let name = try currentStoreName()
         try system { () throws(SystemError) in
-            if let name, FileSystem.exists(store(name)) {
-                try FileSystem.rename(store(name), to: path + "/" + Self.setAsidePrefix + number(of: name))
+            if let name, FileSystem.exists(storePath(name)) {
+                try FileSystem.rename(storePath(name), to: path + "/" + Self.setAsidePrefix + number(of: name))
             }
             if FileSystem.exists(path + "/" + Self.pointer) { try FileSystem.remove(path + "/" + Self.pointer) }
             try FileSystem.syncDirectory(path)

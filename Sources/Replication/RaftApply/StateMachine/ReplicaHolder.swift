@@ -79,7 +79,7 @@ final class ReplicaHolder: Sendable {
     }
 
     /// Records that the entries through `index` include no further command; no entries may be applied during the call.
-    func cover(through index: UInt64, in store: ReplayStore) async throws(HoldfastError) {
+    func recordProcessed(through index: UInt64, in store: ReplayStore) async throws(HoldfastError) {
         guard index > published.coveredIndex else { return }
         try await store.transact { (transaction) throws(HoldfastError) in try transaction.setProcessedIndex(index) }
         working.withLock { $0.processedIndex = index }

@@ -86,12 +86,12 @@ struct ReplicaState: Sendable {
         precondition(entry.index > applied.lastCommandIndex, "entry \(entry.index) is executed after \(applied.index)")
         let result: AppliedEntry
         if envelope.kind == CommittedAppend.kind {
-            try append(envelope, at: entry.index, &transaction)
+            try executeCommittedAppend(envelope, at: entry.index, &transaction)
             result = AppliedEntry(index: entry.index, id: nil, outcome: .executed([]))
         } else {
             // A command must see the same queues on each replica, wherever its transaction began.
             try transaction.flushAllSingleWrites()
-            let outcome = try outcome(of: envelope, at: entry.index, digest, &transaction)
+            let outcome = try executeInSession(envelope, at: entry.index, digest: digest, &transaction)
             result = AppliedEntry(index: entry.index, id: envelope.id, outcome: outcome)
         }
         applied.index = entry.index
@@ -103,7 +103,11 @@ struct ReplicaState: Sendable {
     /// Executes a ``CommittedAppend``.
     ///
     /// Its time comes from a single clock, so it neither moves the log's time nor makes other entries expire.
-    private func append(_ envelope: CommandEnvelope, at index: UInt64, _ transaction: inout StoreTransaction)
+    private func executeCommittedAppend(
+        _ envelope: CommandEnvelope,
+        at index: UInt64,
+        _ transaction: inout StoreTransaction
+    )
         throws(HoldfastError)
     {
         let append = try format("A committed append") { () throws(FormatError) in try CommittedAppend(envelope) }
@@ -116,13 +120,15 @@ struct ReplicaState: Sendable {
         )
     }
 
-    private mutating func outcome(
-        of envelope: CommandEnvelope,
+    private mutating func executeInSession(
+        _ envelope: CommandEnvelope,
         at index: UInt64,
-        _ digest: Hash128?,
+        digest: Hash128?,
         _ transaction: inout StoreTransaction
     ) throws(HoldfastError) -> ProposalOutcome {
-        if let refusal = refusal(of: envelope) { return .executed(FailoverOutcome.refused(refusal).row.encoded()) }
+        if let refusal = clockStepError(for: envelope) {
+            return .executed(FailoverOutcome.refused(refusal).row.encoded())
+        }
         let now = applied.hasTime ? max(applied.time, envelope.now) : envelope.now
         (applied.time, applied.hasTime) = (now, true)
         if envelope.kind == CommandEnvelope.openSession {
@@ -130,7 +136,7 @@ struct ReplicaState: Sendable {
             try sessions.open(session, &transaction)
             return .executed(FailoverOutcome.done.row.encoded())
         }
-        if let known = try sessions.find(envelope, at: index, &transaction) { return known }
+        if let known = try sessions.deduplicate(envelope, at: index, &transaction) { return known }
         var payload = envelope.payload
         if envelope.parts > 1 {
             guard envelope.id.part == envelope.parts - 1 else {
@@ -142,19 +148,19 @@ struct ReplicaState: Sendable {
         let outcome: RaftRows.Outcome
         if envelope.kind == CommandEnvelope.checkDigest {
             guard let digest else { preconditionFailure("entry \(index) stores a digest, and none was made") }
-            try keep(digest, at: index, &transaction)
+            try storeDigest(digest, at: index, &transaction)
             outcome = FailoverOutcome.done.row
         } else {
-            outcome = try run(envelope, payload, now, &transaction).row
+            outcome = try decodeAndExecute(envelope, payload: payload, now: now, in: &transaction).row
         }
-        try sessions.keep(outcome, of: envelope.id, &transaction)
+        try sessions.cacheOutcome(outcome, of: envelope.id, &transaction)
         return .executed(outcome.encoded())
     }
 
     /// Refuses a command whose time is too far ahead of the log's time.
     ///
     /// The refusal is not stored as the command's outcome, so that a retry with a correct time is executed.
-    private func refusal(of envelope: CommandEnvelope) -> HoldfastError? {
+    private func clockStepError(for envelope: CommandEnvelope) -> HoldfastError? {
         guard applied.hasTime else { return nil }
         let latest = applied.time.advanced(by: max(0, envelope.elapsedMilliseconds))
             .advanced(by: ReplicationLimits.clockStepMilliseconds)
@@ -169,7 +175,7 @@ struct ReplicaState: Sendable {
     }
 
     /// Stores a digest, and deletes the oldest ones beyond the limit.
-    private mutating func keep(
+    private mutating func storeDigest(
         _ digest: Hash128,
         at index: UInt64,
         _ transaction: inout StoreTransaction
@@ -182,11 +188,11 @@ struct ReplicaState: Sendable {
     }
 
     /// Runs a command; returns a refusal as an outcome, and throws every other error, which stops the replica.
-    private mutating func run(
+    private mutating func decodeAndExecute(
         _ envelope: CommandEnvelope,
-        _ payload: [UInt8],
-        _ now: Timestamp,
-        _ transaction: inout StoreTransaction
+        payload: [UInt8],
+        now: Timestamp,
+        in transaction: inout StoreTransaction
     ) throws(HoldfastError) -> FailoverOutcome {
         let decoded: FailoverCommand?
         do throws(FormatError) {
@@ -217,7 +223,7 @@ struct ReplicaState: Sendable {
             }
             return try command.execute(in: &transaction, now: now, version: applied.version)
         } catch {
-            guard error.isBusinessRefusal, transaction.changeCount == before, !transaction.hasFailed else {
+            guard error.isDeterministicRefusal, transaction.changeCount == before, !transaction.hasFailed else {
                 throw error
             }
             return .refused(error)
@@ -227,7 +233,7 @@ struct ReplicaState: Sendable {
 
 extension HoldfastError {
     /// Whether the error is a deterministic refusal of the command, as opposed to a local failure of this replica.
-    var isBusinessRefusal: Bool {
+    var isDeterministicRefusal: Bool {
         switch code {
         case .unknownRegion, .noSecondaryAvailable, .illegalTransition, .replayPending, .needsResync, .staleEpoch,
             .invalidConfiguration, .tooLarge, .identityBelowFloor, .identityConflict, .positionOutOfRange, .staleToken,

@@ -27,10 +27,10 @@ struct SessionTable: Sendable {
         var outcomes: Set<UInt64> = []
         /// For each split command whose last part has not arrived, by sequence number, the numbers of the stored parts.
         var parts: [UInt64: Set<UInt32>] = [:]
-        var isChanged = false
+        var isDirty = false
 
         /// A placeholder that is used during loading, when a session's outcomes or parts are read before its own row.
-        static var unread: Self { Self(row: RaftRows.Session(respondedBelow: 1, lastIndex: 0)) }
+        static var placeholder: Self { Self(row: RaftRows.Session(respondedBelow: 1, lastIndex: 0)) }
     }
 
     private var sessions: [SessionID: Session] = [:]
@@ -49,11 +49,11 @@ struct SessionTable: Sendable {
             case .session(let bytes):
                 let row = try RaftRows.Session.read(fields)
                 // Set only `row`, because the scan may already have loaded parts and outcomes of this session.
-                sessions[SessionID(bytes), default: .unread].row = row
+                sessions[SessionID(bytes), default: .placeholder].row = row
             case .outcome(let bytes, let sequence):
-                sessions[SessionID(bytes), default: .unread].outcomes.insert(sequence)
+                sessions[SessionID(bytes), default: .placeholder].outcomes.insert(sequence)
             case .part(let bytes, let sequence, let part):
-                sessions[SessionID(bytes), default: .unread].parts[sequence, default: []].insert(part)
+                sessions[SessionID(bytes), default: .placeholder].parts[sequence, default: []].insert(part)
             case .applied, .digest: break
             }
         }
@@ -67,7 +67,7 @@ struct SessionTable: Sendable {
         if sessions.count >= ReplicationLimits.sessionsMax,
             let oldest = sessions.min(by: { ($0.value.row.lastIndex, $0.key) < ($1.value.row.lastIndex, $1.key) })
         {
-            try forget(oldest.key, below: .max, &transaction)
+            try raiseLowWaterMark(of: oldest.key, to: .max, &transaction)
             try delete(RaftRows.sessionKey(oldest.key.bytes), &transaction)
             sessions[oldest.key] = nil
         }
@@ -75,14 +75,14 @@ struct SessionTable: Sendable {
         let row = RaftRows.Session(respondedBelow: 1, lastIndex: session.index)
         sessions[session] = Session(row: row)
         firstIndex = firstIndex ?? session.index
-        try put(row.encoded(), RaftRows.sessionKey(session.bytes), &transaction)
+        try put(row.encoded(), key: RaftRows.sessionKey(session.bytes), &transaction)
     }
 
     /// Checks whether a command is a duplicate, and advances its session's low-water mark.
     ///
     /// - Returns: The cached outcome of a duplicate, `sessionExpired` or `overloaded`; nil if the caller must execute
     ///   the command.
-    mutating func find(
+    mutating func deduplicate(
         _ envelope: CommandEnvelope,
         at index: UInt64,
         _ transaction: inout StoreTransaction
@@ -90,14 +90,14 @@ struct SessionTable: Sendable {
         let id = envelope.id
         guard sessions[id.session] != nil else { return .sessionExpired }
         sessions[id.session]?.row.lastIndex = index
-        sessions[id.session]?.isChanged = true
-        try forget(id.session, below: envelope.respondedBelow, &transaction)
+        sessions[id.session]?.isDirty = true
+        try raiseLowWaterMark(of: id.session, to: envelope.respondedBelow, &transaction)
         guard let session = sessions[id.session], id.sequence >= session.row.respondedBelow else {
             return .sessionExpired
         }
         if session.outcomes.contains(id.sequence) {
             let key = RaftRows.outcomeKey(id.session.bytes, id.sequence)
-            guard let fields = try transaction.row(key, in: .raft) else { throw Self.missing(key) }
+            guard let fields = try transaction.row(key, in: .raft) else { throw Self.missingRowError(key) }
             let outcome = try format("An outcome") { () throws(FormatError) in
                 try RaftRows.Outcome(decoding: fields.span)
             }
@@ -108,7 +108,7 @@ struct SessionTable: Sendable {
     }
 
     /// Caches the outcome of a command, and deletes its staged parts.
-    mutating func keep(
+    mutating func cacheOutcome(
         _ outcome: RaftRows.Outcome,
         of id: ProposalID,
         _ transaction: inout StoreTransaction
@@ -116,7 +116,7 @@ struct SessionTable: Sendable {
         assert(sessions[id.session] != nil, "\(id) was executed without a session")
         try removeParts(of: id.sequence, id.session, &transaction)
         let key = RaftRows.outcomeKey(id.session.bytes, id.sequence)
-        try put(outcome.encoded(), key, &transaction)
+        try put(outcome.encoded(), key: key, &transaction)
         sessions[id.session]?.outcomes.insert(id.sequence)
     }
 
@@ -132,7 +132,7 @@ struct SessionTable: Sendable {
         let bytes = UInt64(envelope.payload.count)
         guard stagedBytes + bytes <= UInt64(ReplicationLimits.stagedBytesMax) else { return false }
         let key = RaftRows.partKey(id.session.bytes, id.sequence, id.part)
-        try put(envelope.payload, key, &transaction)
+        try put(envelope.payload, key: key, &transaction)
         stagedBytes += bytes
         sessions[id.session]?.parts[id.sequence, default: []].insert(id.part)
         return true
@@ -149,7 +149,7 @@ struct SessionTable: Sendable {
         var payload: [UInt8] = []
         for part in 0..<(envelope.parts - 1) {
             let key = RaftRows.partKey(id.session.bytes, id.sequence, part)
-            guard let fields = try transaction.row(key, in: .raft) else { throw Self.missing(key) }
+            guard let fields = try transaction.row(key, in: .raft) else { throw Self.missingRowError(key) }
             payload += fields
         }
         return payload + envelope.payload
@@ -173,18 +173,18 @@ struct SessionTable: Sendable {
     /// Writes the rows of the sessions that changed.
     mutating func store(_ transaction: inout StoreTransaction) throws(HoldfastError) {
         for id in sessions.keys.sorted() {
-            guard let session = sessions[id], session.isChanged else { continue }
+            guard let session = sessions[id], session.isDirty else { continue }
             let key = RaftRows.sessionKey(id.bytes)
-            try remove(key, &transaction)
-            try put(session.row.encoded(), key, &transaction)
-            sessions[id]?.isChanged = false
+            try subtractFromChecksum(key, &transaction)
+            try put(session.row.encoded(), key: key, &transaction)
+            sessions[id]?.isDirty = false
         }
     }
 
     /// Raises a session's low-water mark to `sequence`, and deletes the outcomes and staged parts below it.
-    private mutating func forget(
-        _ id: SessionID,
-        below sequence: UInt64,
+    private mutating func raiseLowWaterMark(
+        of id: SessionID,
+        to sequence: UInt64,
         _ transaction: inout StoreTransaction
     ) throws(HoldfastError) {
         guard let session = sessions[id], sequence > session.row.respondedBelow else { return }
@@ -200,7 +200,7 @@ struct SessionTable: Sendable {
 
     private mutating func put(
         _ fields: [UInt8],
-        _ key: [UInt8],
+        key: [UInt8],
         _ transaction: inout StoreTransaction
     ) throws(HoldfastError) {
         try transaction.put(fields, key: key, in: .raft)
@@ -209,11 +209,11 @@ struct SessionTable: Sendable {
 
     /// Subtracts a row from the checksum of the sessions; the caller overwrites or deletes the row.
     @discardableResult
-    private mutating func remove(
+    private mutating func subtractFromChecksum(
         _ key: [UInt8],
         _ transaction: inout StoreTransaction
     ) throws(HoldfastError) -> [UInt8] {
-        guard let fields = try transaction.row(key, in: .raft) else { throw Self.missing(key) }
+        guard let fields = try transaction.row(key, in: .raft) else { throw Self.missingRowError(key) }
         sum = sum &- RaftRows.hash(key, fields)
         return fields
     }
@@ -223,12 +223,12 @@ struct SessionTable: Sendable {
         _ key: [UInt8],
         _ transaction: inout StoreTransaction
     ) throws(HoldfastError) -> [UInt8] {
-        let fields = try remove(key, &transaction)
+        let fields = try subtractFromChecksum(key, &transaction)
         try transaction.delete(key, in: .raft)
         return fields
     }
 
-    private static func missing(_ key: [UInt8]) -> HoldfastError {
+    private static func missingRowError(_ key: [UInt8]) -> HoldfastError {
         HoldfastError(
             code: .needsSnapshot,
             message:

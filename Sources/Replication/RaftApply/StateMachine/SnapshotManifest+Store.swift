@@ -43,7 +43,7 @@ extension SnapshotManifest {
         let check = try StoreCheck.run(reader, .full)
         if let finding = check.findings.first(where: { $0.severity == .error }) { throw Self.mismatch(finding.message) }
         let found = try reader.withSnapshot { (view) throws(HoldfastError) in
-            try ReplicaDigest.checkSum(view)
+            try ReplicaDigest.verifySessionChecksum(view)
             return try ReplicaDigest(view)
         }
         guard found.text == digest, found.position.index == index else {

@@ -41,7 +41,7 @@ public struct FailoverConformanceCommands: ConformanceCommands {
         -> FailoverCommand
     {
         let now = Timestamp(milliseconds: 1_800_000_000_000)
-        return ReplicatedController.command(appending: writes, to: regions, ifEpoch, now, 1)
+        return ReplicatedController.command(appending: writes, to: regions, ifEpoch: ifEpoch, now: now, level: 1)
     }
 
     /// The commands that configure a deployment, and append 2,500 writes for the `step` commands to remove.

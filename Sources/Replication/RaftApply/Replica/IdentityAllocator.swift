@@ -9,7 +9,7 @@ internal import ReplayStore
 ///
 /// Identities are assigned before the writes are proposed, so all replicas see the same ones, and a retried command
 /// queues nothing twice. The origin is derived from the member's name, which only one process may use at a time.
-struct ReplicaNumbers: Sendable {
+struct IdentityAllocator: Sendable {
     private let origin: RegionID
     private var next: UInt64
     /// For each set of regions, the unused part of its current block of sequence numbers.
@@ -39,7 +39,7 @@ struct ReplicaNumbers: Sendable {
     }
 
     /// Allocates `count` consecutive identities for writes to `regions`, and returns the first.
-    mutating func take(_ count: Int, for regions: [RegionID]) -> WriteIdentity {
+    mutating func allocate(_ count: Int, for regions: [RegionID]) -> WriteIdentity {
         let count = UInt64(count)
         var block = blocks[regions] ?? next..<next
         if block.count < count {
@@ -57,7 +57,7 @@ struct ReplicaNumbers: Sendable {
 extension Replica {
     /// Allocates `count` consecutive identities for new writes to `regions`, and returns the first.
     func newIdentity(for count: Int, to regions: [RegionID]) async throws(HoldfastError) -> WriteIdentity {
-        if numbers.withLock({ $0 == nil }) {
+        if identityAllocator.withLock({ $0 == nil }) {
             // The first sequence number must be above all those of an earlier process with this member name. The queues
             // know them after a linearizable read, even if that process had a fast clock. The time covers queues that
             // have been removed.
@@ -66,13 +66,13 @@ extension Replica {
             let member = options.name
             let first = try await stateMachine.store.transact { (transaction) throws(HoldfastError) in
                 let rollback = transaction.lastRollback
-                let origin = ReplicaNumbers.origin(transaction.storeID, member: member, rolledBackAt: rollback)
-                return ReplicaNumbers(origin, at: time, after: try transaction.lastSequence(of: origin))
+                let origin = IdentityAllocator.origin(transaction.storeID, member: member, rolledBackAt: rollback)
+                return IdentityAllocator(origin, at: time, after: try transaction.lastSequence(of: origin))
             }
-            numbers.withLock { $0 = $0 ?? first }
+            identityAllocator.withLock { $0 = $0 ?? first }
         }
-        return numbers.withLock { numbers in
-            guard let first = numbers?.take(count, for: regions) else {
+        return identityAllocator.withLock { numbers in
+            guard let first = numbers?.allocate(count, for: regions) else {
                 preconditionFailure("the numbers were just set")
             }
             return first
