@@ -65,7 +65,7 @@ final class Cluster: Sendable {
     }
 
     /// Records the revision of a response, and refreshes the member list if that is due.
-    func saw(_ header: WireResponseHeader) {
+    func recordResponse(_ header: WireResponseHeader) {
         let isDue = state.withLock { state in
             state.revisionSeen = max(state.revisionSeen, header.revision)
             return !state.isClosed && state.members.claimRefresh()
@@ -74,15 +74,17 @@ final class Cluster: Sendable {
     }
 
     /// Switches from `connection` to another member, unless another task has already done so.
-    func moveOn(from connection: Connection, _ reason: CallFailure) {
-        let next = state.withLock { $0.members.moveOn(from: connection, isUnreachable: reason.reason == .unreachable) }
+    func failOver(from connection: Connection, _ reason: CallFailure) {
+        let next = state.withLock {
+            $0.members.failOver(from: connection, isUnreachable: reason.reason == .unreachable)
+        }
         guard let next else { return }
         logging.memberChanged(from: connection.endpoint, to: next.endpoint, reason.message)
     }
 
     /// Switches to a faster member, if `connection` is the one in use.
-    func move(from connection: Connection, to faster: Connection) {
-        guard state.withLock({ $0.members.move(from: connection, to: faster) }) else { return }
+    func switchMember(from connection: Connection, to faster: Connection) {
+        guard state.withLock({ $0.members.switchMember(from: connection, to: faster) }) else { return }
         logging.memberChanged(from: connection.endpoint, to: faster.endpoint, CallFailure.slow.message)
     }
 
@@ -97,7 +99,7 @@ final class Cluster: Sendable {
     ///   - body: One attempt, which throws ``CallFailure``.
     /// - Returns: The result of `body`.
     /// - Throws: ``RequestFailure``.
-    func ask<Reply>(
+    func withFailover<Reply>(
         for timeout: Duration? = nil,
         isUrgent: Bool = false,
         _ body: (Connection, Call) async throws -> Reply
@@ -143,7 +145,7 @@ final class Cluster: Sendable {
             } catch {
                 failure = CallFailure(error, wasSent: true, to: connection.endpoint)
             }
-            state.withLock { if failure.isServed { $0.outage = nil } else { $0.outage?.note(failure) } }
+            state.withLock { if failure.isServed { $0.outage = nil } else { $0.outage?.recordFailure(failure) } }
             if failure.remedy != nil { explained = failure }
             // Stop shortly before the deadline: another attempt would only time out, and hide the real error.
             let isOver = !failure.isRetryable || isClosed || Task.isCancelled || .now + pause >= deadline
@@ -155,7 +157,7 @@ final class Cluster: Sendable {
             }
             mayHaveLanded = mayHaveLanded || failure.effect == .unknown
             tries += 1
-            moveOn(from: connection, failure)
+            failOver(from: connection, failure)
             if tries % configured.count == 0 {
                 // If the task is cancelled, the sleep ends early, and the loop ends after the next attempt.
                 try? await Task.sleep(for: pause * Double.random(in: 0.5...1))
@@ -179,7 +181,7 @@ final class Cluster: Sendable {
             } catch let error as CallFailure where error.reason == .badToken {
                 // Without credentials, no token can be obtained, so a retry would be rejected too.
                 guard let tokens else { throw error.final }
-                if let token { await tokens.forget(token) }
+                if let token { await tokens.invalidate(token) }
                 guard renewals > 0, error.isRetryable else { throw error }
                 renewals -= 1
             }
@@ -201,7 +203,7 @@ final class Cluster: Sendable {
                 try? Endpoint($0, isEncrypted: configuration.tls != nil)
             }
         )
-        let change = state.withLock { $0.members.change(to: endpoints) }
+        let change = state.withLock { $0.members.updateEndpoints(to: endpoints) }
         for connection in change.removed { await connection.close() }
         for endpoint in change.missing {
             let connection = connect(endpoint)

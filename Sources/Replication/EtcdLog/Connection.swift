@@ -74,8 +74,8 @@ final class Connection: Sendable {
     /// - Throws: ``CallFailure``, or a `HoldfastError` that `body` throws.
     func stream<Request: Message, Reply: Message, Result: Sendable>(
         _ method: Method<Request, Reply>,
-        _ request: Request,
-        _ call: Call,
+        request: Request,
+        options call: Call,
         _ body: @escaping @Sendable (ResponseStream<Reply>) async throws -> Result
     ) async throws -> Result {
         try await attempt { client, sent in
@@ -100,10 +100,10 @@ final class Connection: Sendable {
         let sent = SentMark()
         var live: Live?
         do {
-            let current = try self.live()
+            let current = try self.connectIfNeeded()
             live = current
             let result = try await body(current.client, sent)
-            noteResponse()
+            recordResponse()
             return result
         } catch let error as HoldfastError {
             throw error
@@ -113,8 +113,8 @@ final class Connection: Sendable {
             let failure = CallFailure(Task.isCancelled ? CancellationError() : error, wasSent: sent.isSet, to: endpoint)
             switch failure.reason {
             case .cancelled: break
-            case .deadline, .unreachable, .lost: if let live { noteSilence(live, since: began) }
-            default: noteResponse()
+            case .deadline, .unreachable, .lost: if let live { recordNoResponse(live, since: began) }
+            default: recordResponse()
             }
             throw failure
         }
@@ -132,7 +132,7 @@ final class Connection: Sendable {
         await live?.task.value
     }
 
-    private func noteResponse() {
+    private func recordResponse() {
         state.withLock { state in
             state.silentSince = nil
             state.patience = Self.patience.first
@@ -144,7 +144,7 @@ final class Connection: Sendable {
     /// The old client shuts down gracefully, because one of its calls may be waiting for a slow operation such as a
     /// defragmentation. It is cancelled after the longest timeout of a call, because it would otherwise keep retrying a
     /// name that does not resolve.
-    private func noteSilence(_ live: Live, since began: ContinuousClock.Instant) {
+    private func recordNoResponse(_ live: Live, since began: ContinuousClock.Instant) {
         let isOver = state.withLock { state in
             guard state.live?.client === live.client else { return false }
             let since = min(state.silentSince ?? began, began)
@@ -163,7 +163,7 @@ final class Connection: Sendable {
         }
     }
 
-    private func live() throws -> Live {
+    private func connectIfNeeded() throws -> Live {
         try state.withLock { state in
             if let live = state.live { return live }
             guard !state.isClosed else { throw CallFailure.closed }

@@ -25,11 +25,11 @@ struct ConnectionFault: Sendable {
     init?(_ error: RPCError, _ endpoint: Endpoint) {
         let causes = Array(sequence(first: error as any Error) { ($0 as? RPCError)?.cause }.prefix(8))
         // In the chain of nested errors, the innermost one that is recognised is the most specific.
-        guard let found = causes.compactMap({ Self.find($0, endpoint) }).last else { return nil }
+        guard let found = causes.compactMap({ Self.diagnose($0, endpoint) }).last else { return nil }
         self = found
     }
 
-    private static func find(_ error: any Error, _ endpoint: Endpoint) -> Self? {
+    private static func diagnose(_ error: any Error, _ endpoint: Endpoint) -> Self? {
         switch error {
         case let error as IOError: unreachable(error.errnoCode, endpoint)
         case ChannelError.connectTimeout: unreachable(ETIMEDOUT, endpoint)
@@ -40,8 +40,8 @@ struct ConnectionFault: Sendable {
                 isUnreachable: true
             )
         case let error as GreetingHandler.Failure: wrongServer(error, endpoint)
-        case is NIOSSLError, is NIOSSLExtraError, is BoringSSLError: security("\(error)", endpoint)
-        case let error as RPCError: library(error.message, endpoint)
+        case is NIOSSLError, is NIOSSLExtraError, is BoringSSLError: diagnoseTLS("\(error)", endpoint)
+        case let error as RPCError: diagnoseGRPC(error.message, endpoint)
         default: nil
         }
     }
@@ -90,7 +90,7 @@ struct ConnectionFault: Sendable {
         }
     }
 
-    private static func security(_ text: String, _ endpoint: Endpoint) -> Self {
+    private static func diagnoseTLS(_ text: String, _ endpoint: Endpoint) -> Self {
         let certificate = "Set tls.certificatePath and tls.privateKeyPath (--certificate, --key) to files that etcd's "
         if text.contains("CERTIFICATE_VERIFY_FAILED") {
             return Self(
@@ -123,7 +123,7 @@ struct ConnectionFault: Sendable {
     }
 
     /// Diagnoses an error of the gRPC library from its message, for errors that wrap no typed cause.
-    private static func library(_ message: String, _ endpoint: Endpoint) -> Self? {
+    private static func diagnoseGRPC(_ message: String, _ endpoint: Endpoint) -> Self? {
         if message.contains("before completing the HTTP/2 connection preface") {
             return Self(
                 "\(endpoint) closes each connection at once",

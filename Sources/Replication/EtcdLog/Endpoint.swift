@@ -48,7 +48,7 @@ struct Endpoint: Sendable, Hashable, CustomStringConvertible {
         } else {
             kind = Self.isIPv4(host) ? .ipv4 : .name
         }
-        let isPlain = kind == .ipv6 || host.utf8.allSatisfy(Self.isOfName)
+        let isPlain = kind == .ipv6 || host.utf8.allSatisfy(Self.isNameCharacter)
         guard !host.isEmpty, host.utf8.count <= 255, isPlain else {
             throw .invalid(field: "endpoints", "Endpoint \(number) has no valid host. Write it as HOST:PORT.")
         }
@@ -62,7 +62,7 @@ struct Endpoint: Sendable, Hashable, CustomStringConvertible {
     }
 
     /// Whether a host name or a member's name may contain this byte.
-    static func isOfName(_ byte: UInt8) -> Bool {
+    static func isNameCharacter(_ byte: UInt8) -> Bool {
         switch byte {
         case UInt8(ascii: "a")...UInt8(ascii: "z"), UInt8(ascii: "A")...UInt8(ascii: "Z"),
             UInt8(ascii: "0")...UInt8(ascii: "9"), UInt8(ascii: "-"), UInt8(ascii: "."), UInt8(ascii: "_"):

@@ -38,7 +38,7 @@ extension EntryReader {
         var found: [Listed] = []
         var place = 0
         var end: UInt64?
-        try await log.entryKeys(limit: Self.keysAtOnce) { page, header in
+        try await log.forEachPageOfEntryKeys(limit: Self.keysAtOnce) { page, header in
             try checkNotStale(header, revisionSeen: &revision)
             // Skip entries that were written after the first page was read; the next watch delivers them.
             let limit = end ?? UInt64(max(header.revision, 0))
@@ -65,7 +65,7 @@ extension EntryReader {
                 // `hasBeenTrimmed` detects it.
                 return try await hasBeenTrimmed(revisionSeen: &revision)
             }
-            try await hand(entries)
+            try await deliver(entries)
             let bytes = entries.reduce(0) { $0 + $1.command.count }
             requests = bytes > Self.shortBytesMax ? 1 : Self.requestsAtOnce
         }
@@ -77,7 +77,7 @@ extension EntryReader {
     private func verify(_ delivered: LogEntry, at key: Listed?) async throws {
         if let key, try await fetch(run: [key]) == [delivered] { return }
         guard try await log.readTrimmed().index < delivered.index else { return }
-        throw Self.wentBack("entry \(delivered.index) was read, but is not in the log")
+        throw Self.logWentBackError("entry \(delivered.index) was read, but is not in the log")
     }
 
     /// Records the revision of a response, and throws if it is older than the previous one.
@@ -98,7 +98,7 @@ extension EntryReader {
         let (trimmed, header) = try await log.readTrimmed()
         try checkNotStale(header, revisionSeen: &revision)
         guard trimmed > progress.withLock({ $0.last }) else { return false }
-        try await handoff.give(.compacted(through: trimmed))
+        try await handoff.send(.compacted(through: trimmed))
         return true
     }
 
@@ -132,7 +132,9 @@ extension EntryReader {
         let wanted = Set(run.map(\.index))
         let range = KeyRange(start: run[0].key, end: run[run.count - 1].key.next)
         var entries: [LogEntry] = []
-        try await log.cluster.pages(of: range, limit: Int64(Self.entriesAtOnce), keysOnly: false) { page, header in
+        try await log.cluster.forEachPage(of: range, limit: Int64(Self.entriesAtOnce), keysOnly: false) {
+            page,
+            header in
             try checkCluster(header)
             for entry in page where wanted.contains(UInt64(entry.modRevision)) {
                 entries.append(LogEntry(index: UInt64(entry.modRevision), command: Array(entry.value)))

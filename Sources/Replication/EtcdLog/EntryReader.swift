@@ -78,7 +78,7 @@ struct EntryReader: Sendable {
             guard !log.cluster.isClosed else { throw CallFailure.closed.unavailable }
             guard failure.isRetryable else { throw failure.unavailable }
             log.cluster.logging.watchEnded(connection.endpoint, failure.message)
-            log.cluster.moveOn(from: connection, failure)
+            log.cluster.failOver(from: connection, failure)
             // Resume at the last delivered entry, not at a later revision, so that this entry is verified.
             progress.withLock { $0.last = $0.entry?.index ?? $0.last }
             if progress.withLock({ $0.messages }) > before { pause = Cluster.pauses.first }
@@ -96,12 +96,16 @@ struct EntryReader: Sendable {
         let before = progress.withLock { (last: $0.last, entry: $0.entry?.index ?? 0) }
         let reply = try await readHead(connection)
         guard UInt64(max(reply.revision, 0)) >= before.last else {
-            throw Self.wentBack("etcd is at revision \(reply.revision), but entry \(before.last) has been applied")
+            throw Self.logWentBackError(
+                "etcd is at revision \(reply.revision), but entry \(before.last) has been applied"
+            )
         }
         // The replicas' status reports also advance etcd's revision, so a high revision does not prove that no entries
         // are missing. Check the index of the last entry too.
         guard reply.head.modRevision >= before.entry else {
-            throw Self.wentBack("the log ends at entry \(reply.head.modRevision), but entry \(before.entry) was read")
+            throw Self.logWentBackError(
+                "the log ends at entry \(reply.head.modRevision), but entry \(before.entry) was read"
+            )
         }
         return reply.head
     }
@@ -117,11 +121,11 @@ struct EntryReader: Sendable {
         let timeout = log.cluster.configuration.attemptTimeout
         let reply = try await log.cluster.attempt(connection, timeout) { try await $0.call(.range, request, $1) }
         try checkCluster(reply.header)
-        log.cluster.saw(reply.header)
+        log.cluster.recordResponse(reply.header)
         return (reply.kvs.first ?? WireKeyValue(), reply.header.revision)
     }
 
-    static func wentBack(_ what: String) -> HoldfastError {
+    static func logWentBackError(_ what: String) -> HoldfastError {
         HoldfastError(
             code: .logWentBack,
             message: "\(what): etcd was restored from an older state, or it is another cluster."
@@ -169,7 +173,9 @@ struct EntryReader: Sendable {
             group.addTask {
                 do {
                     return try await log.cluster.attempt(connection, nil, needsLeader: true) { connection, call in
-                        try await connection.stream(.watch, request, call) { try await follow($0, from: start) }
+                        try await connection.stream(.watch, request: request, options: call) {
+                            try await follow($0, from: start)
+                        }
                     }
                 } catch let error as CallFailure {
                     // `etcd grpc-proxy` ignores `fragment`, so each new watch would get the same oversized response.
@@ -193,7 +199,7 @@ struct EntryReader: Sendable {
             progress.withLock { $0.messages += 1 }
             if message.canceled {
                 if message.compactRevision > 0 { return .needsKeys }
-                throw refusal(message.cancelReason)
+                throw cancelledWatchFailure(message.cancelReason)
             }
             // A proxy may confirm the watch itself, with a message that has no cluster ID.
             guard !message.events.isEmpty else { continue }
@@ -201,20 +207,20 @@ struct EntryReader: Sendable {
             let puts = try sequence.entries(in: message.events)
             if let entry = unverified, let first = puts.first {
                 guard first.index == entry.index, first.command == entry.command else {
-                    throw Self.wentBack("entry \(entry.index) is not the one that was read")
+                    throw Self.logWentBackError("entry \(entry.index) is not the one that was read")
                 }
                 unverified = nil
             }
             let last = progress.withLock { $0.last }
             let entries = puts.filter { $0.index > last }
-            try await hand(entries)
+            try await deliver(entries)
             if !entries.isEmpty { progress.withLock { $0.wasForbidden = false } }
         }
         return .failed(.retry("The watch ended."))
     }
 
     /// Converts the reason that a member gave for cancelling a watch into a failure.
-    private func refusal(_ reason: String) -> CallFailure {
+    private func cancelledWatchFailure(_ reason: String) -> CallFailure {
         let isForbidden = reason.hasSuffix("permission denied")
         let wasForbidden = progress.withLock { progress in
             defer { progress.wasForbidden = isForbidden }
@@ -228,10 +234,10 @@ struct EntryReader: Sendable {
         )
     }
 
-    func hand(_ entries: [LogEntry]) async throws {
+    func deliver(_ entries: [LogEntry]) async throws {
         guard let last = entries.last else { return }
         precondition(zip(entries, entries.dropFirst()).allSatisfy { $0.index < $1.index }, "entries out of order")
-        try await handoff.give(.entries(entries))
+        try await handoff.send(.entries(entries))
         progress.withLock { progress in
             progress.last = last.index
             progress.entry = last
@@ -244,7 +250,7 @@ struct EntryReader: Sendable {
         var isBehind = false
         while true {
             try await Task.sleep(for: Self.silence)
-            if connection !== log.cluster.current, log.substitute(for: connection) != nil { return .failed(.slow) }
+            if connection !== log.cluster.current, log.fasterMember(than: connection) != nil { return .failed(.slow) }
             let now = progress.withLock { $0.messages }
             defer { messages = now }
             guard now == messages, !handoff.isFull else {
@@ -264,7 +270,7 @@ struct EntryReader: Sendable {
             isBehind = head > last
             if wasBehind, isBehind, progress.withLock({ $0.messages }) == now, !handoff.isFull {
                 log.cluster.logging.watchIsSilent(connection.endpoint)
-                log.cluster.moveOn(from: connection, .retry("The watch has not delivered the entries up to \(head)."))
+                log.cluster.failOver(from: connection, .retry("The watch has not delivered the entries up to \(head)."))
                 // The response may be too large to arrive in this time, in which case no new watch would get it either.
                 return .needsKeys
             }

@@ -35,7 +35,7 @@ struct EntrySequence {
                 continue
             }
             guard put.version > version else {
-                throw EntryReader.wentBack("the key 'head' has version \(put.version) after version \(version)")
+                throw EntryReader.logWentBackError("the key 'head' has version \(put.version) after version \(version)")
             }
             guard put.version == version + 1, let entry = pending.take(), entry.modRevision == put.modRevision else {
                 throw CallFailure.retry("The watch has skipped entries up to revision \(put.modRevision).")

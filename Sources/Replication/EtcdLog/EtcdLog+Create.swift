@@ -16,7 +16,7 @@ extension EtcdLog: NewLog {
         }
         let found: [WireKeyValue]
         do throws(RequestFailure) { found = try await cluster.range(request).kvs } catch { throw error.ofRead }
-        guard found.allSatisfy({ Array($0.key) == keys.new.bytes }) else { throw taken }
+        guard found.allSatisfy({ Array($0.key) == keys.new.bytes }) else { throw logExistsError }
         return nil
     }
 
@@ -57,12 +57,12 @@ extension EtcdLog: NewLog {
         }
         // Check the stored identity instead of the transaction's result: the transaction's condition also fails if an
         // earlier attempt of the same request has already created the log.
-        guard try await existingIdentity() == identity else { throw taken }
+        guard try await existingIdentity() == identity else { throw logExistsError }
     }
 
     private static func number(_ bytes: ArraySlice<UInt8>) -> UInt64 { bytes.reduce(0) { $0 << 8 | UInt64($1) } }
 
-    private var taken: HoldfastError {
+    private var logExistsError: HoldfastError {
         HoldfastError(
             code: .alreadyExists,
             message: "There are other keys in \(name). No log was created. Choose a prefix that is empty."

@@ -29,9 +29,11 @@ extension EtcdLog {
     }
 
     /// Lists the keys of all entries, in pages of at most `limit` keys.
-    func entryKeys(limit: UInt64, _ body: ([WireKeyValue], WireResponseHeader) async throws -> Void) async throws {
+    func forEachPageOfEntryKeys(limit: UInt64, _ body: ([WireKeyValue], WireResponseHeader) async throws -> Void)
+        async throws
+    {
         let horizon = { [keys] (last: Key) in keys.entry(limit + 1, after: last) }
-        try await cluster.pages(of: keys.entries, limit: Int64(limit), keysOnly: true, horizon: horizon, body)
+        try await cluster.forEachPage(of: keys.entries, limit: Int64(limit), keysOnly: true, horizon: horizon, body)
     }
 }
 
@@ -64,13 +66,13 @@ private struct EtcdEntries: AsyncSequence, Sendable {
                 task = Task.here { [log, index, handoff] in
                     do {
                         try await EntryReader(log: log, index: index, handoff: handoff).run()
-                        handoff.end()
+                        handoff.finish()
                     } catch {
-                        handoff.end(.failure(error))
+                        handoff.finish(.failure(error))
                     }
                 }
             }
-            return try await handoff.take()
+            return try await handoff.receive()
         }
     }
 }

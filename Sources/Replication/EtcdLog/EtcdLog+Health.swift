@@ -18,7 +18,7 @@ package struct Outage: Sendable {
     /// Records a failed attempt.
     ///
     /// A timeout does not show the cause, so it does not replace an earlier diagnosis.
-    mutating func note(_ new: CallFailure) {
+    mutating func recordFailure(_ new: CallFailure) {
         if new.reason != .cancelled, !new.isUnexplained || failure?.remedy == nil { failure = new }
     }
 }
@@ -62,19 +62,19 @@ extension EtcdLog {
             outage = nil
         } catch {
             let failure = error as? CallFailure ?? CallFailure(error, wasSent: true, to: connection.endpoint)
-            outage?.note(failure)
+            outage?.recordFailure(failure)
             // A member that refuses the request is working. While the whole cluster fails, no single one is to blame.
             let isClusterDown = Duration.milliseconds(cluster.outage?.milliseconds ?? 0) > timeout
             if !failure.isRetryable || failure.reason == .badToken || isClusterDown { outage = nil }
         }
         failing.withLock { $0[connection.endpoint] = outage }
         latencies.withLock { $0.add(latency, of: connection.endpoint) }
-        if let faster = substitute(for: connection) { cluster.move(from: connection, to: faster) }
+        if let faster = fasterMember(than: connection) { cluster.switchMember(from: connection, to: faster) }
     }
 
     /// A member that responds much faster than that of `connection`; nil if there is none.
-    func substitute(for connection: Connection) -> Connection? {
-        let endpoint = latencies.withLock { $0.substitute(for: connection.endpoint) }
+    func fasterMember(than connection: Connection) -> Connection? {
+        let endpoint = latencies.withLock { $0.fasterMember(than: connection.endpoint) }
         return cluster.configured.first { $0.endpoint == endpoint }
     }
 }

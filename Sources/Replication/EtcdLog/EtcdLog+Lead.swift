@@ -26,12 +26,12 @@ extension EtcdLog {
     ///   `invalidConfiguration` for an invalid name; the errors of `body`, except for the `CancellationError` that a
     ///   lost leadership causes.
     public func lead(as member: String, _ body: @escaping @Sendable (Leadership) async throws -> Void) async throws {
-        let name = try Self.checked(member)
+        let name = try Self.validatedName(member)
         let held = try await campaign(name)
-        let result = await serve(held, Leadership(member: name, token: held.election.token), body)
+        let result = await runWhileLeading(held, Leadership(member: name, token: held.election.token), body)
         // Revoke in a new task, because this one may be cancelled, and the next leader should not have to wait for the
         // lease to expire.
-        await Task { _ = await revoke(held.lease) }.value
+        await Task { _ = await revokeLease(held.lease) }.value
         try result.get()
     }
 
@@ -40,35 +40,35 @@ extension EtcdLog {
         case leadership
     }
 
-    private struct Held {
+    private struct LeaderLease {
         let election: Election
         let lease: Int64
         /// The time until which the lease is certainly held, by this process's clock.
         let until: ContinuousClock.Instant
     }
 
-    private func campaign(_ name: String) async throws -> Held {
+    private func campaign(_ name: String) async throws -> LeaderLease {
         while true {
             try Task.checkCancellation()
             let response = try await read(keys.leader, keysOnly: true, isUrgent: true)
             guard let key = response.kvs.first else {
-                if let held = try await stand(name) { return held }
+                if let held = try await tryAcquireLeadership(name) { return held }
                 continue
             }
             // After an outage, etcd resets every lease to its full TTL. Revoke this process's old lease instead of
             // waiting for it to expire.
-            if key.lease == unrevoked.withLock({ $0 }), await revoke(key.lease) { continue }
-            await leaderChanges(after: response.header.revision)
+            if key.lease == unrevoked.withLock({ $0 }), await revokeLease(key.lease) { continue }
+            await waitForLeaderChange(after: response.header.revision)
         }
     }
 
     /// Tries to become the leader by creating the key `leader`; nil if another member was faster or the lease expired.
-    private func stand(_ name: String) async throws -> Held? {
+    private func tryAcquireLeadership(_ name: String) async throws -> LeaderLease? {
         let begun = ContinuousClock.now
         // Choose the lease ID here instead of letting etcd choose it, so that a retry cannot create a second lease.
         let lease = Int64.random(in: 1...(.max))
         do throws(RequestFailure) {
-            try await grant(lease)
+            try await grantLease(lease)
             let request = WireTxnRequest.with {
                 $0.compare = [.created(keys.leader, at: 0)]
                 $0.success = [.put(keys.leader, Array(name.utf8), lease: lease)]
@@ -77,29 +77,29 @@ extension EtcdLog {
             let reply = try await cluster.transact(request, isUrgent: true)
             let until = begun + .seconds(cluster.configuration.leaseSeconds)
             if reply.succeeded {
-                return Held(election: Election(revision: reply.header.revision), lease: lease, until: until)
+                return LeaderLease(election: Election(revision: reply.header.revision), lease: lease, until: until)
             }
             if let key = reply.responses.first?.responseRange.kvs.first, key.lease == lease {
-                return Held(election: Election(revision: key.createRevision), lease: lease, until: until)
+                return LeaderLease(election: Election(revision: key.createRevision), lease: lease, until: until)
             }
-            await revoke(lease)
+            await revokeLease(lease)
             return nil
         } catch {
             // The lease expired before or after the key was put, for example because a member of etcd stalled. The
             // caller tries again.
             if error.last.reason == .leaseGone { return nil }
-            await Task { _ = await revoke(lease) }.value
+            await Task { _ = await revokeLease(lease) }.value
             throw error.ofRead
         }
     }
 
-    private func grant(_ lease: Int64) async throws(RequestFailure) {
+    private func grantLease(_ lease: Int64) async throws(RequestFailure) {
         let request = WireLeaseGrantRequest.with {
             $0.id = lease
             $0.ttl = Int64(cluster.configuration.leaseSeconds)
         }
         do throws(RequestFailure) {
-            _ = try await cluster.ask(.grantLease, request, isUrgent: true)
+            _ = try await cluster.call(.grantLease, request, isUrgent: true)
         } catch {
             guard error.last.reason == .leaseExists else { throw error }
         }
@@ -109,17 +109,17 @@ extension EtcdLog {
     ///
     /// In that case, the lease either expires or is revoked when this member next campaigns.
     @discardableResult
-    private func revoke(_ lease: Int64) async -> Bool {
+    private func revokeLease(_ lease: Int64) async -> Bool {
         let request = WireLeaseRevokeRequest.with { $0.id = lease }
         let timeout = cluster.configuration.attemptTimeout
-        let reply = try? await cluster.ask(.revokeLease, request, for: timeout, isUrgent: true)
+        let reply = try? await cluster.call(.revokeLease, request, for: timeout, isUrgent: true)
         unrevoked.withLock { $0 = reply == nil ? lease : nil }
         return reply != nil
     }
 
     /// Runs `body` until it returns, and cancels it if the leadership is lost.
-    private func serve(
-        _ held: Held,
+    private func runWhileLeading(
+        _ held: LeaderLease,
         _ leadership: Leadership,
         _ body: @escaping @Sendable (Leadership) async throws -> Void
     ) async -> Result<Void, any Error> {
@@ -156,7 +156,7 @@ extension EtcdLog {
     }
 
     /// Keeps a lease alive; returns when it is lost, or the task is cancelled.
-    private func keepAlive(_ held: Held) async {
+    private func keepAlive(_ held: LeaderLease) async {
         let length = Duration.seconds(cluster.configuration.leaseSeconds)
         let request = WireLeaseKeepAliveRequest.with { $0.id = held.lease }
         var until = held.until
@@ -167,8 +167,12 @@ extension EtcdLog {
             guard sent < until else { return }
             let answer: WireLeaseKeepAliveResponse?
             do throws(RequestFailure) {
-                answer = try await cluster.ask(for: min(length / 3, until - sent), isUrgent: true) { connection, call in
-                    try await connection.stream(.renewLease, request, call) { try await $0.first { _ in true } }
+                answer = try await cluster.withFailover(for: min(length / 3, until - sent), isUrgent: true) {
+                    connection,
+                    call in
+                    try await connection.stream(.renewLease, request: request, options: call) {
+                        try await $0.first { _ in true }
+                    }
                 }
             } catch {
                 pause = .milliseconds(200)
@@ -189,19 +193,19 @@ extension EtcdLog {
                 continue
             }
             guard response.kvs.first?.createRevision == election.revision else { return }
-            await leaderChanges(after: response.header.revision)
+            await waitForLeaderChange(after: response.header.revision)
         }
     }
 
     /// Waits until the key `leader` is written or deleted after `revision`, or until the watch fails or times out.
-    private func leaderChanges(after revision: Int64) async {
+    private func waitForLeaderChange(after revision: Int64) async {
         let connection = cluster.current
         let request = WireWatchRequest.unshared(from: keys.leader, through: keys.leader, startingAt: revision + 1)
         // The timeout makes the caller read the key again, even if the etcd member has silently dropped the watch.
         let timeout = Duration.seconds(cluster.configuration.leaseSeconds)
         do {
             try await cluster.attempt(connection, timeout, needsLeader: true) { connection, call in
-                try await connection.stream(.watch, request, call) { messages in
+                try await connection.stream(.watch, request: request, options: call) { messages in
                     for try await message in messages where message.canceled || !message.events.isEmpty { return }
                 }
             }

@@ -15,7 +15,7 @@ extension EtcdLog {
     ///   name.
     public func report(_ member: MemberReport) async throws(HoldfastError) {
         let value = try Self.encode(member, "report")
-        _ = try await update(keys.member(try Self.checked(member.member))) { _ in value }
+        _ = try await update(keys.member(try Self.validatedName(member.member))) { _ in value }
     }
 
     /// The last report of each member, sorted by name.
@@ -25,7 +25,7 @@ extension EtcdLog {
     public func members() async throws(HoldfastError) -> [MemberReport] {
         var rows: [WireKeyValue] = []
         do {
-            try await cluster.pages(of: keys.members, limit: 256, keysOnly: false) { page, _ in rows += page }
+            try await cluster.forEachPage(of: keys.members, limit: 256, keysOnly: false) { page, _ in rows += page }
         } catch let error as RequestFailure {
             throw error.ofRead
         } catch {
@@ -41,10 +41,10 @@ extension EtcdLog {
     /// - Throws: `HoldfastError`, with `logUnavailable` or `outcomeUnknown`; `invalidConfiguration` for an invalid
     ///   name.
     public func forget(member: String) async throws(HoldfastError) {
-        let key = keys.member(try Self.checked(member))
+        let key = keys.member(try Self.validatedName(member))
         do throws(RequestFailure) {
             let request = WireDeleteRangeRequest.with { $0.key = Data(key.bytes) }
-            _ = try await cluster.ask(.delete, request)
+            _ = try await cluster.call(.delete, request)
         } catch {
             throw error.ofWrite
         }
@@ -72,8 +72,8 @@ extension EtcdLog {
         return try Self.decode(SnapshotManifest.self, Array(row.value), row.key)
     }
 
-    static func checked(_ name: String) throws(HoldfastError) -> String {
-        guard (1...63).contains(name.utf8.count), name.utf8.allSatisfy(Endpoint.isOfName) else {
+    static func validatedName(_ name: String) throws(HoldfastError) -> String {
+        guard (1...63).contains(name.utf8.count), name.utf8.allSatisfy(Endpoint.isNameCharacter) else {
             throw .invalid(field: "member", "'\(name)' is not a valid member name: use 1 to 63 of A-Z a-z 0-9 . _ -.")
         }
         return name

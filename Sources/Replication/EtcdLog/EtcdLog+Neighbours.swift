@@ -35,7 +35,7 @@ extension EtcdLog {
 
     private func members(of log: LogKeys, reportedAfter revision: Int64) async throws -> [String] {
         var names: [String] = []
-        try await cluster.pages(of: log.members, limit: 256, keysOnly: true) { page, _ in
+        try await cluster.forEachPage(of: log.members, limit: 256, keysOnly: true) { page, _ in
             for report in page where report.modRevision > revision {
                 names.append(String(decoding: report.key.dropFirst(log.members.start.bytes.count), as: UTF8.self))
             }

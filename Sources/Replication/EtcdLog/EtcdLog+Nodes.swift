@@ -66,7 +66,7 @@ extension EtcdLog {
     }
 
     private func nodeKey(_ name: String) throws(HoldfastError) -> Key {
-        Key(bytes: Array("\(cluster.configuration.prefix)node/\(try Self.checked(name))".utf8))
+        Key(bytes: Array("\(cluster.configuration.prefix)node/\(try Self.validatedName(name))".utf8))
     }
 
     private static func node(_ value: [UInt8]) -> NodeRecord? {

@@ -48,14 +48,14 @@ extension EtcdLog {
         let reply: WireTxnResponse
         let mayHaveLandedBefore: Bool
         do throws(RequestFailure) {
-            (reply, mayHaveLandedBefore) = try await cluster.ask { connection, call in
+            (reply, mayHaveLandedBefore) = try await cluster.withFailover { connection, call in
                 (try await connection.call(.transact, request, call), call.mayHaveLandedBefore)
             }
         } catch {
             guard error.last.reason == .noSpace, !error.mayHaveLandedBefore else { throw error.ofWrite }
             return try await indexDespiteNoSpace(key, before, error)
         }
-        cluster.saw(reply.header)
+        cluster.recordResponse(reply.header)
         if reply.succeeded { return UInt64(reply.header.revision) }
         if let entry = reply.responses.first?.responseRange.kvs.first { return UInt64(entry.modRevision) }
         guard leadership != nil, !mayHaveLandedBefore else {

@@ -53,7 +53,7 @@ extension EtcdLog {
 
     private func delete(through index: UInt64) async throws {
         let limit = Int64(clamping: index)
-        try await entryKeys(limit: Self.keysAtOnce) { page, _ in
+        try await forEachPageOfEntryKeys(limit: Self.keysAtOnce) { page, _ in
             // Delete each range of adjacent old keys in one transaction. Such ranges are common, because the keys of
             // one client session are adjacent.
             for run in page.split(whereSeparator: { $0.modRevision > limit }) {
@@ -117,7 +117,7 @@ extension EtcdLog {
     func compact(at index: UInt64) async throws(RequestFailure) {
         let request = WireCompactionRequest.with { $0.revision = Int64(clamping: index) }
         do throws(RequestFailure) {
-            _ = try await cluster.ask(.compact, request)
+            _ = try await cluster.call(.compact, request)
         } catch {
             // Another member has already compacted at this revision or a later one.
             guard error.last.reason == .compacted else { throw error }

@@ -32,7 +32,7 @@ struct EtcdLogging: Sendable {
         )
     }
 
-    func writeTaken() { if refusals.end() { logger.notice("etcd takes writes again") } }
+    func writeAccepted() { if refusals.end() { logger.notice("etcd takes writes again") } }
 
     func watchIsSilent(_ member: Endpoint) {
         guard let heldBack = silences.admit() else { return }

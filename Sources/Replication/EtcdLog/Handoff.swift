@@ -33,7 +33,7 @@ final class Handoff<Element: Sendable>: Sendable {
     /// Sends an element, and returns once it has been received, buffered or merged into the buffered element.
     ///
     /// - Throws: `CancellationError` when the task is cancelled; the element will not be taken.
-    func give(_ element: Element) async throws {
+    func send(_ element: Element) async throws {
         while true {
             let step = state.withLock { state -> Step in
                 if Task.isCancelled || state.end != nil { return .ended }
@@ -81,8 +81,8 @@ final class Handoff<Element: Sendable>: Sendable {
         }
     }
 
-    /// Ends the sequence: after the buffered element, ``take()`` returns nil or throws the error.
-    func end(_ end: Result<Void, any Error> = .success(())) {
+    /// Ends the sequence: after the buffered element, ``receive()`` returns nil or throws the error.
+    func finish(_ end: Result<Void, any Error> = .success(())) {
         let (giver, taker) = state.withLock { state in
             if state.end == nil { state.end = end }
             defer { (state.giver, state.taker) = (nil, nil) }
@@ -93,7 +93,7 @@ final class Handoff<Element: Sendable>: Sendable {
     }
 
     /// Takes the next element; nil after the last.
-    func take() async throws -> Element? {
+    func receive() async throws -> Element? {
         try await withTaskCancellationHandler {
             try await withCheckedThrowingContinuation { (taker: CheckedContinuation<Element?, any Error>) in
                 let (giver, outcome) = state.withLock {

@@ -40,7 +40,7 @@ extension EtcdLog {
             }
             do throws(RequestFailure) {
                 let reply = try await cluster.transact(request)
-                cluster.logging.writeTaken()
+                cluster.logging.writeAccepted()
                 if reply.succeeded { return KeptValue(value: value, header: reply.header) }
             } catch {
                 if error.last.reason == .noSpace { cluster.logging.writeRefused(error.last.advice) }

@@ -13,7 +13,7 @@ struct MemberLatencies: Sendable {
     }
 
     /// The fastest member if `member` is much slower than it; otherwise nil.
-    func substitute(for member: Endpoint) -> Endpoint? {
+    func fasterMember(than member: Endpoint) -> Endpoint? {
         let all = samples.compactMapValues(Self.latency)
         guard let own = all[member], let fastest = all.min(by: { $0.value < $1.value }) else { return nil }
         return own > fastest.value * 2 + Self.margin ? fastest.key : nil

@@ -40,7 +40,7 @@ struct Members: Sendable {
     /// Records a failure of `connection`, and switches to the member that failed least recently.
     ///
     /// - Returns: The next member; nil if `connection` is no longer in use, or if there is no alternative.
-    mutating func moveOn(from connection: Connection, isUnreachable: Bool) -> Connection? {
+    mutating func failOver(from connection: Connection, isUnreachable: Bool) -> Connection? {
         guard let index = members.firstIndex(where: { $0.connection === connection }) else { return nil }
         failures += 1
         members[index].failure = failures
@@ -57,7 +57,7 @@ struct Members: Sendable {
     }
 
     /// Switches to `next` if `connection` is in use, and returns whether it was.
-    mutating func move(from connection: Connection, to next: Connection) -> Bool {
+    mutating func switchMember(from connection: Connection, to next: Connection) -> Bool {
         guard connection === current else { return false }
         current = next
         return true
@@ -73,7 +73,7 @@ struct Members: Sendable {
     /// Removes the members that are not among `endpoints`, except for the configured ones and the one in use.
     ///
     /// - Returns: The removed connections, and the endpoints that the caller should try to connect to.
-    mutating func change(to endpoints: Set<Endpoint>) -> (removed: [Connection], missing: Set<Endpoint>) {
+    mutating func updateEndpoints(to endpoints: Set<Endpoint>) -> (removed: [Connection], missing: Set<Endpoint>) {
         let gone = members.filter {
             !$0.isConfigured && !endpoints.contains($0.connection.endpoint) && $0.connection !== current
         }

@@ -4,14 +4,14 @@ internal import FoundationEssentials
 internal import SwiftProtobuf
 
 extension Cluster {
-    /// Calls a unary method, with the retries of ``ask(for:isUrgent:_:)``.
-    func ask<Request: Message, Reply: Message>(
+    /// Calls a unary method, with the retries of ``withFailover(for:isUrgent:_:)``.
+    func call<Request: Message, Reply: Message>(
         _ method: Method<Request, Reply>,
         _ request: Request,
         for timeout: Duration? = nil,
         isUrgent: Bool = false
     ) async throws(RequestFailure) -> Reply {
-        try await ask(for: timeout, isUrgent: isUrgent) { connection, call in
+        try await withFailover(for: timeout, isUrgent: isUrgent) { connection, call in
             try await connection.call(method, request, call)
         }
     }
@@ -29,8 +29,8 @@ extension Cluster {
 
     /// A linearizable read of a range.
     func range(_ request: WireRangeRequest, isUrgent: Bool = false) async throws(RequestFailure) -> WireRangeResponse {
-        let reply = try await ask(.range, request, isUrgent: isUrgent)
-        saw(reply.header)
+        let reply = try await call(.range, request, isUrgent: isUrgent)
+        recordResponse(reply.header)
         return reply
     }
 
@@ -38,7 +38,7 @@ extension Cluster {
     ///
     /// etcd counts all keys of a request's range, whatever its limit, so the pages of a long range have a quadratic
     /// cost. To avoid that, `horizon` returns a key that is about one page after the given one.
-    func pages(
+    func forEachPage(
         of keys: KeyRange,
         limit: Int64,
         keysOnly: Bool,
@@ -64,8 +64,8 @@ extension Cluster {
 
     /// Executes a transaction.
     func transact(_ request: WireTxnRequest, isUrgent: Bool = false) async throws(RequestFailure) -> WireTxnResponse {
-        let reply = try await ask(.transact, request, isUrgent: isUrgent)
-        saw(reply.header)
+        let reply = try await call(.transact, request, isUrgent: isUrgent)
+        recordResponse(reply.header)
         return reply
     }
 }

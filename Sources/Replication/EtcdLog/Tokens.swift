@@ -14,7 +14,7 @@ actor Tokens {
     /// Returns the token; nil if the cluster has no authentication.
     func token(_ connection: Connection, _ timeout: Duration) async throws -> String? {
         if let known { return known }
-        let task = asking ?? Task { try await Self.ask(credentials, connection, timeout) }
+        let task = asking ?? Task { try await Self.authenticate(credentials, connection, timeout) }
         asking = task
         // Concurrent callers share one authentication request. Its task is never cancelled, so that one cancelled
         // caller cannot make the other callers fail; the request's timeout bounds the wait.
@@ -32,9 +32,9 @@ actor Tokens {
         }
     }
 
-    func forget(_ token: String) { if known == token { known = nil } }
+    func invalidate(_ token: String) { if known == token { known = nil } }
 
-    private static func ask(
+    private static func authenticate(
         _ credentials: EtcdConfiguration.Credentials,
         _ connection: Connection,
         _ timeout: Duration

@@ -54,7 +54,7 @@ struct PartTests {
                 latencies.add(.milliseconds(own), of: endpoint)
                 latencies.add(latency.map(Duration.milliseconds), of: other)
             }
-            return latencies.substitute(for: endpoint)
+            return latencies.fasterMember(than: endpoint)
         }
         #expect(substitute(after: [20, 20, 3000, 20, 20]) == nil)
         #expect(substitute(after: [300, 2, 300]) == other)
@@ -191,38 +191,38 @@ struct PartTests {
     func handoff() async throws {
         let handoff = Handoff<Int>()
         let giver = Task {
-            for number in 1...1000 { try await handoff.give(number) }
-            handoff.end()
+            for number in 1...1000 { try await handoff.send(number) }
+            handoff.finish()
         }
-        for number in 1...1000 { #expect(try await handoff.take() == number) }
+        for number in 1...1000 { #expect(try await handoff.receive() == number) }
         try await giver.value
-        #expect(try await handoff.take() == nil)
-        #expect(try await handoff.take() == nil)
+        #expect(try await handoff.receive() == nil)
+        #expect(try await handoff.receive() == nil)
 
         let joining = Handoff<[Int]> { $0.count < 3 ? $0 + $1 : nil }
-        for number in 1...3 { try await joining.give([number]) }
-        let fourth = Task { try await joining.give([4]) }
-        #expect(try await joining.take() == [1, 2, 3])
+        for number in 1...3 { try await joining.send([number]) }
+        let fourth = Task { try await joining.send([4]) }
+        #expect(try await joining.receive() == [1, 2, 3])
         try await fourth.value
-        joining.end()
-        #expect(try await joining.take() == [4])
-        #expect(try await joining.take() == nil)
+        joining.finish()
+        #expect(try await joining.receive() == [4])
+        #expect(try await joining.receive() == nil)
 
         let other = Handoff<Int>()
-        try await other.give(1)
-        let cancelled = Task { try await other.give(2) }
+        try await other.send(1)
+        let cancelled = Task { try await other.send(2) }
         cancelled.cancel()
         await #expect(throws: CancellationError.self) { try await cancelled.value }
-        #expect(try await other.take() == 1)
-        let taker = Task { try await other.take() }
-        try await other.give(3)
+        #expect(try await other.receive() == 1)
+        let taker = Task { try await other.receive() }
+        try await other.send(3)
         #expect(try await taker.value == 3)
-        let late = Task { try await other.take() }
+        let late = Task { try await other.receive() }
         late.cancel()
         await #expect(throws: CancellationError.self) { try await late.value }
-        other.end(.failure(Unexpected(what: "the end")))
-        await #expect(throws: Unexpected.self) { try await other.take() }
-        await #expect(throws: CancellationError.self) { try await other.give(4) }
+        other.finish(.failure(Unexpected(what: "the end")))
+        await #expect(throws: Unexpected.self) { try await other.receive() }
+        await #expect(throws: CancellationError.self) { try await other.send(4) }
     }
 }
 #endif

@@ -50,7 +50,9 @@ struct TrimTests {
         for id in ids { indices.append(try await log.propose([1], as: id)) }
         for limit in 1...10 as ClosedRange<UInt64> {
             var listed: [UInt64] = []
-            try await log.entryKeys(limit: limit) { page, _ in listed += page.map { UInt64($0.modRevision) } }
+            try await log.forEachPageOfEntryKeys(limit: limit) { page, _ in
+                listed += page.map { UInt64($0.modRevision) }
+            }
             #expect(listed == indices)
         }
         // Without such a bound, etcd would walk the rest of the log for each page.
