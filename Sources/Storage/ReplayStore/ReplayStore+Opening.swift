@@ -155,13 +155,3 @@ extension ReplayStore {
         }
     }
 }
-
-extension [UInt8] {
-    /// The bytes as a hexadecimal string, with two lower-case digits for each byte.
-    package var hex: String {
-        map { byte in
-            let digits = String(byte, radix: 16)
-            return digits.count == 1 ? "0" + digits : digits
-        }.joined()
-    }
-}

@@ -1,5 +1,6 @@
 private import Glibc
 internal import Platform
+private import ReplayFormat
 public import ReplayStore
 internal import StoreTools
 

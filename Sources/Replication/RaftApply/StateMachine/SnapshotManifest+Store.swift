@@ -1,4 +1,5 @@
 private import Bytes
+private import ReplayFormat
 internal import ReplayStore
 private import StoreTools
 
