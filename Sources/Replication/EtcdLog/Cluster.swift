@@ -54,7 +54,9 @@ final class Cluster: Sendable {
     var current: Connection { state.withLock { $0.members.current } }
     /// Whether ``close()`` was called.
     var isClosed: Bool { state.withLock { $0.isClosed } }
-    /// The period since the first request after the last successful one; nil if there has been no such request.
+    /// The current wait for a response from etcd; nil if no request has been sent since etcd last served one.
+    ///
+    /// It begins when a request is sent, not when one fails, so that a request that hangs counts too.
     var outage: Outage? { state.withLock { $0.outage } }
     /// The highest etcd revision that any response has reported so far.
     var revisionSeen: Int64 { state.withLock { $0.revisionSeen } }

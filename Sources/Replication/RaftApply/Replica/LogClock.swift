@@ -7,6 +7,12 @@ internal import RegionFailover
 /// No single clock may move the log's time, because writes would expire early. The wall clocks of a majority therefore
 /// bound it on both sides. It jumps forward to the time that they have reached, as it must after all members were down.
 /// It also cannot run away from them, whether this member's monotonic clock leaps or is too fast.
+///
+/// While those clocks are known, the estimate is never behind the majority's reported time, and at most
+/// `slackMilliseconds` (3 s by default) ahead of the upper bound from ``setWallClockBounds(majority:peers:)``. The
+/// clock never runs backwards, so if it is further ahead, it stands still until the bound has caught up. A lead of more
+/// than four times the slack is instead accepted as skew, and added to the bound. While the wall clocks are unknown,
+/// the error has no bound.
 final class LogClock: Sendable {
     /// Each offset is a time minus ``LogClock/steadyMilliseconds``.
     private struct State {
@@ -74,17 +80,18 @@ final class LogClock: Sendable {
     ///
     /// - Parameters:
     ///   - majority: The time that a majority has reached, to which the log's time jumps forward.
-    ///   - peers: The earliest clock of the other reporting members. If it is later than `majority`, that depends on
-    ///     this member's clock, directly or through the vote of a silent member. It then cannot show whether that
-    ///     clock is too fast, so `peers` sets the upper bound.
+    ///   - peers: The earliest clock of the other reporting members. The upper bound is the later of the two values.
+    ///     A `majority` that is earlier than all peers was derived from this member's own clock, either directly or by
+    ///     extrapolating a silent member's last report, so it is no independent check on that clock.
     func setWallClockBounds(majority: Int64?, peers: Int64?) {
         state.withLock { state in
             let now = advanceSteadyClock(&state)
             state.wallClockBounds = majority.map { $0...max($0, peers ?? $0) }
             guard let latest = state.wallClockBounds?.upperBound else { return }
-            // A member with a fast clock gains one slack, and old reports make the others seem up to two more behind.
-            // A larger difference means that their clocks are behind the log, and waiting for them would stop the
-            // failure detector.
+            // The log can seem to lead the wall clocks by three times the slack although they are correct: a member
+            // with a fast clock may advance it by the slack, and the reports may be stale by twice the slack. A lead
+            // beyond `leadMax` therefore means that the wall clocks really are behind. Accept it as skew, because the
+            // failure detector would stop while the log's time waited for them.
             let leadMax = 4 * slackMilliseconds
             let lead = max(0, state.offset - latest)
             if state.highestIssued.milliseconds - (now + latest + state.skew) > leadMax {

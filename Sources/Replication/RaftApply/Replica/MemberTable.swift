@@ -119,7 +119,7 @@ package struct MemberTable: Sendable {
         wasComplete = isComplete
     }
 
-    /// The silence after which a member is gone; if three rounds take longer than the usual limit, those are awaited.
+    /// How long a member may go without reporting before it counts as gone: 10 s, but at least three report intervals.
     private var expiryMilliseconds: Int64 { max(Self.silentMillisecondsMax, reportMillisecondsMax) }
 
     /// The reports of the members that are not gone.

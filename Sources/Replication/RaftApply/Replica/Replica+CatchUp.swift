@@ -73,8 +73,8 @@ extension Replica {
         guard let newest = try await log.newestSnapshot(),
             newest.index > index, index == 0 || newest.index - index > Self.replayLagMax
         else { return }
-        // If the log has been trimmed, it may also lack the entries after this snapshot, which
-        // `installRequiredSnapshot` checks.
+        // If the next entries have been trimmed, this snapshot may be too old to continue from. Leave that case to
+        // `installRequiredSnapshot`, which compares the snapshot's index with the trimmed one.
         var isTrimmed = false
         try await mappingLogErrors {
             for try await delivery in log.entries(after: index) {
