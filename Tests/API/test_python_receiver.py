@@ -398,6 +398,13 @@ class PostgresTest(SQLiteTest):
         with mock.patch("holdfast._tables.advance_stream", lambda *_: self.app.close()):
             self.assertEqual((post(self.app, batch([1]), holdfast_stream="s"), self.effects()), (503, []))
 
+    def test_the_warning_about_generated_keys_leaves_out_the_tables_of_django(self) -> None:
+        for table in "django_migrations", "django_content_type", "auth_user", "auth_user_groups", "auth_token":
+            self.observer.execute(f"CREATE TABLE {table} (id serial)")
+        with self.assertLogs("holdfast") as log:
+            post(self.app, batch([1]))
+        self.assertEqual(re.findall(r"\w+\.\w+", str(log.output)), ["auth_token.id"])
+
     def test_a_locked_table_with_a_generated_key_does_not_fail_the_first_batch(self) -> None:
         self.observer.execute("CREATE TABLE notes (id serial)")
         with self.observer.transaction():

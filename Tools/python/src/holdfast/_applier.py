@@ -2,6 +2,7 @@
 
 import contextlib
 import logging
+import re
 import sys
 import threading
 import time
@@ -20,6 +21,11 @@ logger = logging.getLogger("holdfast")
 POLL_SECONDS = 0.01
 HOLD_SECONDS_MAX = 20
 LISTED_COLUMNS_MAX = 200
+# Nearly every Django project has these tables, and cannot change their keys.
+DJANGO_COLUMNS = re.compile(
+    r"(django_(admin_log|content_type|flatpage|flatpage_sites|migrations|redirect|site)"
+    r"|auth_(group|group_permissions|permission|user|user_groups|user_user_permissions))\.id"
+)
 
 
 class Applier:
@@ -133,6 +139,7 @@ class Applier:
         except Exception:
             logger.warning("The check for generated keys has failed, and is repeated at the next start", exc_info=True)
             return
+        columns = [name for name in columns if not DJANGO_COLUMNS.fullmatch(name)]
         if len(columns) > LISTED_COLUMNS_MAX:
             columns[LISTED_COLUMNS_MAX:] = [f"and {len(columns) - LISTED_COLUMNS_MAX} more"]
         if columns:
