@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ._database import Application, Apply, Database, Value, misuse
-from ._postgres import Postgres, is_psycopg2, is_psycopg3
+from ._postgres import Postgres, TenantState, is_psycopg2, is_psycopg3
 from ._sqlite import SQLite
 
 IN_TRANSACTION = (
@@ -15,12 +15,12 @@ IN_TRANSACTION = (
 )
 
 
-def database_on(connection: object) -> Database:
+def database_on(connection: object, tenants: TenantState) -> Database:
     """The database on a driver's connection, which may belong to an ORM."""
     if isinstance(connection, sqlite3.Connection):
         return SQLite(connection)
     if is_psycopg3(connection) or is_psycopg2(connection):
-        return Postgres(connection)
+        return Postgres(connection, tenants)
     raise TypeError(f"A receiver supports sqlite3, psycopg and psycopg2, not {type(connection).__module__}.")
 
 
@@ -36,6 +36,7 @@ class ConnectionSource:
     def __init__(self, connect: Callable[[], object], owns_connection: bool, apply: Apply) -> None:
         self._connect, self._owns_connection, self._apply = connect, owns_connection, apply
         self._connection: Any = None
+        self._tenants = TenantState()
 
     def run(self, work: Callable[[Database, Application], Value]) -> Value:
         if self._connection is None:
@@ -44,7 +45,7 @@ class ConnectionSource:
         connection = self._connection
         try:
             with self._transaction():
-                return work(database_on(connection), functools.partial(self._apply, connection))
+                return work(database_on(connection, self._tenants), functools.partial(self._apply, connection))
         finally:
             # A signal handler can call close() at any point. psycopg then skips the commit without raising.
             if self._connection is not connection:

@@ -10,6 +10,7 @@ from django.db import connections, transaction
 
 from ._connection import database_on
 from ._database import ENDED_TRANSACTION, Application, Apply, Database, Value, misuse
+from ._postgres import TenantState
 from ._writes import Entry
 
 logger = logging.getLogger("holdfast")
@@ -24,21 +25,29 @@ class DjangoSource:
     def __init__(self, alias: str, apply: Apply) -> None:
         self._alias, self._apply = alias, apply
         self._thread = ThreadPoolExecutor(1, "holdfast-django")
+        self._tenants = TenantState(has_callbacks=True)
 
     def run(self, work: Callable[[Database, Application], Value]) -> Value:
         return self._thread.submit(self._run, work).result()
 
     def close(self) -> None:
         try:
-            closing = self._thread.submit(connections.close_all)
+            closing = self._thread.submit(self._close)
         except RuntimeError:
             # Python ends the thread, which drops its connections, before it calls the functions of atexit.
             return
         closing.result()
 
+    def _close(self) -> None:
+        connection = connections[self._alias]
+        # Django's pool would hand an open connection to a request, with the tenant that `apply` has left on it.
+        if connection.connection is not None and getattr(connection, "pool", None):
+            connection.connection.close()
+        connections.close_all()
+
     def _run(self, work: Callable[[Database, Application], Value]) -> Value:
         with connections[self._alias].cursor() as cursor:
-            database = database_on(cursor.connection)
+            database = database_on(cursor.connection, self._tenants)
         # With the setting AUTOCOMMIT off, atomic() would not commit.
         if not transaction.get_autocommit(self._alias):
             transaction.commit(self._alias)

@@ -1,24 +1,26 @@
 """The receiver's statements and transactions on PostgreSQL, with psycopg 3 or psycopg2.
 
-Nothing here relies on an earlier transaction, because a pooler such as PgBouncer may give each one another session.
+Nothing here relies on the session of an earlier transaction, because a pooler such as PgBouncer may change it.
 """
 
 import contextlib
+import logging
 import sys
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Any
 
 from ._causes import chain, sqlstate
 from ._database import ENDED_TRANSACTION, LOCK_SECONDS, Application, misuse
+from ._postgres_batch import PostgresBatch, Settings, assign, difference
+from ._postgres_statements import TENANT_SETTINGS, observing
 from ._writes import Entry
 
+logger = logging.getLogger("holdfast")
+
 SCHEMA_LOCK = int.from_bytes(b"holdfast")
-# libpq's status of a transaction that is open and has not failed.
-IN_TRANSACTION = 2
 # After this time without a statement, PostgreSQL ends the transaction of a frozen worker, so that the others can go on.
 IDLE_SECONDS = 30
-# These decide which tables a statement finds and may use. The user comes first, because changing it resets the role.
-TENANT_SETTINGS = ("session_authorization", "role", "search_path")
 SESSION = "SELECT pg_backend_pid(), " + ", ".join(f"current_setting('{name}')" for name in TENANT_SETTINGS)
 # Each setting is changed only if it is off, so the user's own limits apply.
 SETTINGS = """
@@ -28,24 +30,7 @@ SETTINGS = """
         ('idle_in_transaction_session_timeout', '0', '{idle}s')
     ) AS settings (name, disabled, wanted) WHERE current_setting(name) = disabled
 """
-# A commit has to evaluate a cursor WITH HOLD. This query fails, which turns the commit into a rollback.
-GUARD = "DECLARE holdfast_guard CURSOR WITH HOLD FOR SELECT current_setting('holdfast_guard' || random())"
 UNKNOWN_SETTING = "42704"
-# The settings that are restored after each entry. PostgreSQL cannot list those that a transaction has changed.
-RESTORED = (*TENANT_SETTINGS, "synchronous_commit", "lock_timeout", "idle_in_transaction_session_timeout")
-RESTORE = "SELECT set_config(name, wanted, ?) FROM unnest(?::text[], ?::text[]) AS settings (name, wanted)"
-STATE = f"""
-    SELECT txid_current(), EXISTS (SELECT FROM pg_cursors WHERE name = 'holdfast_guard'),
-    {", ".join(f"current_setting('{name}')" for name in RESTORED)}
-"""
-HAS_DEFERRED = "EXISTS (SELECT FROM pg_constraint WHERE condeferred)"
-# No statement returns the constraints to their declared modes. So if any is initially deferred, all are deferred, and
-# these are made immediate again.
-INITIALLY_IMMEDIATE = """
-    SELECT format('%s.%I', connamespace::regnamespace, conname) FROM pg_constraint
-    WHERE condeferrable AND has_schema_privilege(connamespace, 'USAGE') AND NOT pg_is_other_temp_schema(connamespace)
-    GROUP BY connamespace, conname HAVING NOT bool_or(condeferred)
-"""
 # Reading a default needs a lock on its table, for which the batches should not wait.
 GENERATED_COLUMNS = """
     SET LOCAL lock_timeout = '100ms';
@@ -68,20 +53,53 @@ def is_psycopg2(connection: object) -> bool:
     return "psycopg2" in sys.modules and isinstance(connection, sys.modules["psycopg2"].extensions.connection)
 
 
+@dataclass
+class TenantState:
+    """What a source remembers about roles and search paths between its transactions."""
+
+    # Callbacks run after the commit, and may rely on the tenant that `apply` has left in the session.
+    has_callbacks: bool = False
+    # The role and the search path under which the receiver has found its tables. The user is not among them, because
+    # it changes if credentials are rotated.
+    own: Settings = field(default_factory=dict)
+    # Whether the last transaction has left its connection with another tenant.
+    has_changed: bool = False
+    # A connection to a pooler, and the tenant with which its next batch continues.
+    suspended: tuple[object, Settings] | None = None
+    has_warned: bool = False
+
+
 class Postgres:
-    def __init__(self, connection: Any) -> None:
+    def __init__(self, connection: Any, state: TenantState) -> None:
         self._connection, self._is_psycopg3 = connection, is_psycopg3(connection)
-        self._changed_settings: set[str] = set()
+        self._state = state
+        # The application's tenant before this transaction's entries, and after them if there are any.
+        self._before: Settings = {}
+        self._after: Settings | None = None
 
     @contextlib.contextmanager
     def transaction(self, *, is_writing: bool) -> Iterator[None]:
-        [(backend, *initial)] = self.query(f"{SETTINGS.format(lock=LOCK_SECONDS, idle=IDLE_SECONDS)}; {SESSION}")
+        state = self._state
+        [(backend, *values)] = self.query(f"{SETTINGS.format(lock=LOCK_SECONDS, idle=IDLE_SECONDS)}; {SESSION}")
         # A pooler announces a process ID of its own. The statements that psycopg prepares would stay in its sessions.
-        if self._is_psycopg3 and backend != self._connection.info.backend_pid:
+        is_pooled = backend != self._connection.info.backend_pid
+        if self._is_psycopg3 and is_pooled:
             self._connection.prepare_threshold = None
+        initial = dict(zip(TENANT_SETTINGS, values))
+        if changes := difference(state.own, initial):
+            self.query(assign(changes, is_local=True))
+        self._before = state.suspended[1] if state.suspended and state.suspended[0] is self._connection else initial
+        state.has_changed = False
         yield
-        # A SET without LOCAL would outlive the commit, and the next batch would not find the receiver's tables.
-        self._restore(TENANT_SETTINGS, initial, is_local=False)
+        if self._after is None:
+            return
+        changes = difference(initial, self._after)
+        if is_pooled and not state.has_callbacks:
+            # The pooler's other clients must not inherit the tenant.
+            if changes:
+                self.query(assign(changes, is_local=False))
+            state.suspended = (self._connection, self._after) if changes else None
+        state.has_changed = bool(changes)
 
     def create(self, tables: Mapping[str, str]) -> None:
         # IF NOT EXISTS alone fails if two workers race, and needs the privilege to create even an existing table.
@@ -115,58 +133,36 @@ class Postgres:
     def _cursor(self) -> Any:
         """A cursor that returns tuples, whatever the connection's default is."""
         if self._is_psycopg3:
-            psycopg = sys.modules["psycopg"]
-            return psycopg.Cursor(self._connection, row_factory=psycopg.rows.tuple_row)
+            return self._plain_cursor_class()(self._connection, row_factory=sys.modules["psycopg"].rows.tuple_row)
         # The constructor of the cursor would refuse a connection that a tracing agent has wrapped in a proxy.
-        return self._connection.cursor(cursor_factory=sys.modules["psycopg2"].extensions.cursor)
+        return self._connection.cursor(cursor_factory=self._plain_cursor_class())
 
     def apply_each(self, apply: Application, entries: Sequence[Entry]) -> None:
-        [(transaction, _, *settings, has_deferred)] = self.query(f"{GUARD}; {STATE}, {HAS_DEFERRED}")
-        check, has_immediate = "SET CONSTRAINTS ALL IMMEDIATE", has_deferred
-        if has_deferred:
-            check += "; SET CONSTRAINTS ALL DEFERRED"
-            self.query(check)
-        for entry in entries:
-            # If the database has such constraints, their names are read for each entry, because an entry can drop one.
-            has_immediate = has_immediate and self._restore_immediate_constraints()
-            try:
-                apply(entry)
-            except Exception as error:
-                if self._is_end_of_transaction(error):
-                    raise misuse(ENDED_TRANSACTION) from error
-                raise
-            self._end_entry(check, transaction, settings)
-        self.query("CLOSE holdfast_guard")
+        self._state.own = self._state.own or {name: self._before[name] for name in ("role", "search_path")}
+        batch = PostgresBatch(self._connection.info, self.query, self._before)
+        with observing(self._connection, self._plain_cursor_class(), batch.observe):
+            for entry in entries:
+                try:
+                    apply(entry)
+                except Exception as error:
+                    if self._is_end_of_transaction(error):
+                        raise misuse(ENDED_TRANSACTION) from error
+                    raise
+                batch.end_entry()
+        self._after = batch.finish()
+        if batch.has_missed_a_change and not self._state.has_warned:
+            self._state.has_warned = True
+            logger.warning(
+                "'apply' has changed the role or the search path indirectly, for example in a trigger or on a cursor "
+                "of its own class. The later entries of a batch inherit such a change. Select a tenant at the start "
+                "of every entry, or send SET LOCAL on a default cursor of the connection."
+            )
 
-    def _restore_immediate_constraints(self) -> bool:
-        """Returns whether the database has any deferrable constraints that are initially immediate."""
-        if names := [name for (name,) in self.query(INITIALLY_IMMEDIATE)]:
-            self.query(f"SET CONSTRAINTS {', '.join(names)} IMMEDIATE")
-        return bool(names)
+    def _plain_cursor_class(self) -> Any:
+        return sys.modules["psycopg"].Cursor if self._is_psycopg3 else sys.modules["psycopg2"].extensions.cursor
 
     def _is_end_of_transaction(self, error: Exception) -> bool:
         # The block of a transaction would swallow psycopg.Rollback, and the batch would look committed.
         if self._is_psycopg3 and isinstance(error, sys.modules["psycopg"].Rollback):
             return True
         return any(sqlstate(each) == UNKNOWN_SETTING and "holdfast_guard" in str(each) for each in chain(error))
-
-    def _end_entry(self, check: str, transaction: int, settings: list[str]) -> None:
-        """Checks the deferred constraints, and restores the settings. That usually takes one round trip."""
-        if self._connection.info.transaction_status != IN_TRANSACTION:
-            raise misuse(ENDED_TRANSACTION)
-        # The check comes first, because deferred triggers must see the settings of their own entry.
-        [state] = self.query(f"{check}; {STATE}")
-        current_transaction, has_guard, *current_settings = state
-        if current_transaction != transaction:
-            raise misuse(ENDED_TRANSACTION)
-        if not has_guard:
-            self.query(GUARD)
-        if current_settings != settings:
-            self._changed_settings |= {
-                name for name, old, new in zip(RESTORED, settings, current_settings) if old != new
-            }
-            self._restore(RESTORED, settings, is_local=True)
-
-    def _restore(self, names: Sequence[str], values: Sequence[str], *, is_local: bool) -> None:
-        if wanted := {name: value for name, value in zip(names, values) if name in self._changed_settings}:
-            self.query(RESTORE, is_local, list(wanted), list(wanted.values()))

@@ -8,6 +8,7 @@ from sqlalchemy.orm import Session, SessionTransaction
 
 from ._connection import database_on
 from ._database import ENDED_TRANSACTION, Application, Apply, Database, Value, misuse
+from ._postgres import TenantState
 from ._process import current_process
 from ._writes import Entry
 
@@ -41,6 +42,7 @@ class _EntrySession(Session):
 class EngineSource:
     def __init__(self, engine: Engine, apply: Apply) -> None:
         self._engine, self._apply = engine, apply
+        self._tenants = TenantState()
 
     def run(self, work: Callable[[Database, Application], Value]) -> Value:
         with self._engine.connect() as connection:
@@ -49,12 +51,19 @@ class EngineSource:
             if connection.dialect.name != "sqlite" and getattr(driver, "autocommit", False):
                 connection.execution_options(isolation_level="READ COMMITTED")
             with connection.begin():
-                return work(database_on(driver), functools.partial(self._apply_entry, connection))
+                result = work(database_on(driver, self._tenants), functools.partial(self._apply_entry, connection))
+            # The pool's other users must not inherit the tenant, and a reset would bypass the application's cache.
+            if self._tenants.has_changed:
+                connection.invalidate()
+            return result
 
     def _apply_entry(self, connection: Connection, entry: Entry) -> None:
         """Each entry has its own session, so that neither loaded rows nor the session's events depend on the batch."""
-        # After a failed flush, the session rolls back only to its savepoint, so it never leaves the transaction.
-        with _EntrySession(connection, join_transaction_mode="create_savepoint") as session:
+        # After a failed flush, a session rolls back only to this savepoint, so it never leaves the transaction. The
+        # batch then fails as a whole, so its entries can share one.
+        if not connection.in_nested_transaction():
+            connection.begin_nested()
+        with _EntrySession(connection, join_transaction_mode="rollback_only") as session:
             transaction = Session.begin(session)
             self._apply(session, entry)
             if not (session.get_transaction() is transaction and session.is_active and connection.in_transaction()):

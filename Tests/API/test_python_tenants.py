@@ -1,0 +1,199 @@
+"""holdfast.Receiver on PostgreSQL: the tenant that each entry gets, and the round trips that an entry costs."""
+
+import contextlib
+import itertools
+import pathlib
+import re
+import unittest
+from collections.abc import Callable, Iterator
+from typing import Any
+from unittest import mock
+
+import django
+import holdfast
+import psycopg
+import python_apps
+import sqlalchemy
+from django.db import transaction
+from python_servers import pgbouncer, postgres
+from test_python_receiver import LINKS, post, run_script, scripts
+
+SCHEMAS = ("acme", "beta", "public")
+INSERT = "INSERT INTO users DEFAULT VALUES"
+LOOKUP = "SELECT FROM tenants"
+SEATS = "CREATE TABLE seats (id int CONSTRAINT seat UNIQUE DEFERRABLE)"
+
+
+class TenantTest(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls) -> None:
+        cls.database = cls.enterClassContext(postgres())
+        cls.observer = cls.enterClassContext(python_apps.connect(cls.database))
+        cls.observer.execute("CREATE ROLE acme; ALTER ROLE test SET log_statement = 'all'")
+        django.conf.settings.configure(DATABASES={"default": python_apps.django_settings(cls.database)})
+        django.setup()
+
+    def setUp(self) -> None:
+        for name in SCHEMAS:
+            self.observer.execute(f"DROP SCHEMA IF EXISTS {name} CASCADE; CREATE SCHEMA {name}")
+            self.observer.execute(f"CREATE TABLE {name}.users (role text)")
+        self.observer.execute("CREATE TABLE tenants (); GRANT ALL ON SCHEMA acme TO acme")
+        self.observer.execute("GRANT ALL ON acme.users TO acme")
+        self.positions = itertools.count(step=100)
+
+    def connect(self) -> Any:
+        return psycopg.connect(self.database)
+
+    def engine(self, driver: str) -> sqlalchemy.Engine:
+        engine = sqlalchemy.create_engine(python_apps.sqlalchemy_url(self.database, driver))
+        self.addCleanup(engine.dispose)
+        return engine
+
+    def receiver(self, source: Any, apply: Callable[..., object] = run_script) -> holdfast.Receiver:
+        return self.enterContext(contextlib.closing(holdfast.Receiver(source, apply)))
+
+    def receivers(self, apply: Callable[..., object] = run_script) -> Iterator[holdfast.Receiver]:
+        for source in self.connect, self.engine("psycopg"), self.engine("psycopg2"), holdfast.DjangoDatabase():
+            yield self.receiver(source, apply)
+
+    def send(self, app: holdfast.Receiver, *values: str, status: int = 200) -> None:
+        self.assertEqual(post(app, scripts(*values, first=next(self.positions)), holdfast_stream="s"), status, values)
+
+    def take_rows(self) -> list[int]:
+        return [self.observer.execute(f"DELETE FROM {name}.users").rowcount for name in SCHEMAS]
+
+    def cached(self, path: str) -> Callable[[Any, holdfast.Entry], None]:
+        """An `apply` that sends SET only if its connection has another tenant."""
+        selected: dict[object, bytes] = {}
+
+        def apply(handle: Any, entry: holdfast.Entry) -> None:
+            cursor = (handle if hasattr(handle, "cursor") else handle.connection().connection).cursor()
+            if selected.get(cursor.connection) != entry.value:
+                cursor.execute(f"SET search_path = {path.format(entry.value.decode())}")
+                selected[cursor.connection] = entry.value
+            cursor.execute(INSERT)
+
+        return apply
+
+    def test_a_cached_tenant_outlasts_its_entry_and_its_batch(self) -> None:
+        for path in "{}, public", "{}":
+            for app in self.receivers(self.cached(path)):
+                self.send(app, "acme", "acme", "beta", "beta")
+                self.send(app)
+                self.send(app, "beta")
+                self.assertEqual(self.take_rows(), [2, 3, 0])
+
+    def test_a_local_tenant_ends_with_its_entry(self) -> None:
+        self.observer.execute("""
+            CREATE FUNCTION public.enter(tenant text) RETURNS void LANGUAGE plpgsql
+            AS $$BEGIN EXECUTE format('SET LOCAL search_path = %I', tenant); END$$
+        """)
+        for app in self.receivers():
+            for selection in (
+                "SET LOCAL search_path = acme, public",
+                "/* A comment. */ set local\nschema 'acme'",
+                "SET LOCAL ROLE acme; UPDATE users SET role = ''",
+                "SET LOCAL SESSION AUTHORIZATION acme",
+                "SELECT set_config('search_path', concat('ac', 'me'), true)",
+                "SELECT public.enter('acme')",
+            ):
+                with self.assertNoLogs("holdfast"):
+                    self.send(app, INSERT, f"{selection}; {INSERT}", INSERT)
+                self.assertEqual(self.take_rows(), [1, 0, 2], selection)
+            self.send(app, f"SET search_path = beta; SET LOCAL search_path = acme; {INSERT}", INSERT)
+            self.assertEqual(self.take_rows(), [1, 1, 0])
+
+    def test_a_local_tenant_can_be_composed_or_passed_in_parameters(self) -> None:
+        composed = psycopg.sql.SQL("SET LOCAL search_path = {}").format(psycopg.sql.Identifier("acme"))
+        for source, call in [
+            (self.connect, [composed]),
+            (self.connect, ["SELECT set_config(%s, %s, %s)", ["search_path", "acme", True]]),
+            (self.engine("psycopg"), [sqlalchemy.func.set_config("search_path", "acme", True).select()]),
+            (self.engine("psycopg2"), [sqlalchemy.func.set_config("search_path", "acme", True).select()]),
+        ]:
+            app = self.receiver(source, lambda *both, call=call: (run_script(*both), both[0].execute(*call)))
+            self.send(app, INSERT, INSERT)
+            self.assertEqual(self.take_rows(), [0, 0, 2], (source, call))
+
+    def test_an_entry_can_read_a_shared_table_before_it_selects_its_tenant(self) -> None:
+        for selection in "SET search_path = acme", "SET ROLE acme":
+            for app in self.receivers():
+                for _ in range(2):
+                    self.send(app, *[f"{LOOKUP}; {selection}; {INSERT}"] * 2)
+                self.assertEqual(self.take_rows(), [4, 0, 0])
+
+    def test_a_tenant_that_the_receiver_cannot_see_gets_one_warning(self) -> None:
+        app = self.receiver(self.connect, lambda handle, entry: psycopg.ClientCursor(handle).execute(entry.value))
+        with self.assertLogs("holdfast") as log:
+            for _ in range(2):
+                self.send(app, f"SET LOCAL ROLE acme; {INSERT}")
+        self.assertEqual((["inherit" in line for line in log.output], self.take_rows()), ([True], [2, 0, 0]))
+
+    def test_a_callback_can_use_a_cached_tenant_and_leave_it_selected(self) -> None:
+        def apply(connection: Any, entry: holdfast.Entry) -> None:
+            insert(connection, entry)
+            transaction.on_commit(lambda: insert(connection, entry))
+
+        insert, app = self.cached("{}"), self.receiver(holdfast.DjangoDatabase(), apply)
+        for tenants in ["acme"], ["acme", "beta"], ["beta"]:
+            self.send(app, *tenants)
+        self.assertEqual(self.take_rows(), [4, 4, 0])
+
+    def test_the_other_users_of_a_pool_or_a_pooler_do_not_inherit_a_tenant(self) -> None:
+        engine, pooled = self.engine("psycopg"), self.enterContext(pgbouncer(self.database))
+
+        def connect() -> Any:
+            return psycopg.connect(pooled)
+
+        for source, borrow in (engine, engine.raw_connection), (connect, connect):
+            app = self.receiver(source, self.cached("{}, public"))
+            for _ in range(3):
+                self.send(app, "acme", "acme")
+                with contextlib.closing(borrow()) as other:
+                    other.execute(INSERT)
+                    other.commit()
+            self.assertEqual(self.take_rows(), [6, 0, 3])
+
+    def test_no_entry_runs_after_a_rollback(self) -> None:
+        app = self.receiver(self.connect)
+        self.send(app, "ROLLBACK; SELECT 1", f"{INSERT}; COMMIT", status=503)
+        self.assertEqual(self.take_rows(), [0, 0, 0])
+
+    def test_an_entry_can_create_and_drop_deferrable_constraints(self) -> None:
+        app = self.receiver(self.connect)
+        child, parent = "INSERT INTO links VALUES (2, 1)", "INSERT INTO links VALUES (1, NULL)"
+        self.send(app, LINKS, child, parent, status=422)
+        self.send(app, LINKS, SEATS, SEATS.replace("seat", "room"))
+        self.send(app, "DROP TABLE rooms", "INSERT INTO seats VALUES (1), (1); DELETE FROM seats", status=422)
+        self.send(app, "DROP TABLE rooms", f"{child}; {parent}")
+
+    def test_a_batch_without_statements_does_not_look_idle(self) -> None:
+        self.enterContext(mock.patch("holdfast._postgres_batch.KEEPALIVE_SECONDS", -1))
+        self.assertEqual(self.round_trips(self.receiver(self.connect, lambda *_: None), "")[0], 1)
+
+    def round_trips(self, app: holdfast.Receiver, script: str) -> tuple[float, float]:
+        """The round trips for each entry and for each batch, as the server's log counts them."""
+        log, totals = pathlib.Path(self.observer.info.host, "log"), []
+        for count in 1, 10, 30:
+            self.send(app, *[script] * count)
+            totals.append(len(re.findall("LOG: +(statement|execute)", log.read_text())))
+        small, large = totals[1] - totals[0], totals[2] - totals[1]
+        return (large - small) / 20, small - (large - small) / 2
+
+    def test_an_entry_costs_a_round_trip_only_for_a_tenant_or_for_deferrable_constraints(self) -> None:
+        self.enterContext(mock.patch("holdfast._postgres_batch.KEEPALIVE_SECONDS", 3600))
+        # Trimming follows a sample of the new ranges, and would add a query to some batches.
+        self.enterContext(mock.patch("holdfast._tables._is_due_for_trimming", return_value=False))
+        apps = list(self.receivers())
+        for migration, script, expected in [
+            ("", "UPDATE users SET role = ''", 1),
+            ("", f"SET LOCAL search_path = acme; {INSERT}", 3),
+            (LINKS, INSERT, 2),
+            (SEATS, INSERT, 2),
+            ("", f"SET LOCAL search_path = acme; {INSERT}", 3),
+        ]:
+            self.observer.execute(migration)
+            for app in apps:
+                for_entry, for_batch = self.round_trips(app, script)
+                self.assertEqual(for_entry, expected, (migration, script))
+                self.assertLessEqual(for_batch, 13)

@@ -1,0 +1,158 @@
+"""Ends each entry of a batch on PostgreSQL as a commit would, and keeps it from ending the transaction.
+
+A tenant that an entry selects with SET LOCAL ends with that entry. One that it selects with SET stays, because
+libraries such as django-pgschemas remember it, and do not send it again.
+"""
+
+import json
+import time
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from ._database import ENDED_TRANSACTION, misuse
+from ._postgres_constraints import MODES, Constraints
+from ._postgres_statements import SAFETY_SETTINGS, TENANT_SETTINGS, assignments, is_called
+
+Settings = dict[str, str]
+
+# libpq's status of a transaction that is open and has not failed.
+IN_TRANSACTION = 2
+# A long batch that needs no statements must not look like a frozen worker.
+KEEPALIVE_SECONDS = 0.1
+# A commit has to evaluate a cursor WITH HOLD. This query fails, which turns the commit into a rollback.
+GUARD = "DECLARE holdfast_guard CURSOR WITH HOLD FOR SELECT current_setting('holdfast_guard' || random());"
+HAS_GUARD = "EXISTS (SELECT FROM pg_cursors WHERE name = 'holdfast_guard')"
+# This setting has no effect on a running transaction. Since PostgreSQL 14, the server reports its changes, so RESET ALL
+# and the end of the transaction show without a query, even if `apply` has begun another one.
+MARKER = "default_transaction_read_only"
+TRACKED = (*TENANT_SETTINGS, *SAFETY_SETTINGS, MARKER)
+STATE = "txid_current(), " + ", ".join(f"current_setting('{name}')" for name in TRACKED)
+# The application's functions that may change a setting, with their bodies. PostgreSQL's own have lower IDs.
+FUNCTIONS = """(
+    SELECT json_agg(DISTINCT ARRAY[lower(proname), body])::text FROM pg_proc, lower(prosrc COLLATE "C") AS body
+    WHERE oid >= 16384 AND (body LIKE '%set_config%' OR body LIKE '%set local%')
+)"""
+
+
+def assign(settings: Mapping[str, str], *, is_local: bool) -> str:
+    """Statements that change the settings. They have no parameters, so they can share a round trip with others."""
+    escaped = {name: value.replace("\\", "\\\\").replace("'", "''") for name, value in settings.items()}
+    return "".join(f"SELECT set_config('{name}', E'{value}', {is_local});" for name, value in escaped.items())
+
+
+def difference(wanted: Settings, current: Settings) -> Settings:
+    names = {name for name in wanted if wanted[name] != current[name]}
+    return _subset(wanted, names)
+
+
+def _subset(settings: Settings, names: set[str]) -> Settings:
+    """Changing the user resets the role, so the role is then included."""
+    has_user = "session_authorization" in names
+    return {name: value for name, value in settings.items() if name in names or (name == "role" and has_user)}
+
+
+class PostgresBatch:
+    """Create it under the receiver's own settings. `tenant` has those with which the first entry starts."""
+
+    def __init__(self, info: Any, query: Callable[[str], list[Any]], tenant: Settings) -> None:
+        self._info, self._query = info, query
+        [(self._transaction, *values, self._table, functions, has_deferred, has_immediate)] = query(
+            f"SET LOCAL {MARKER} = on; {GUARD} "
+            f"SELECT {STATE}, 'holdfast_applied'::regclass::oid, {FUNCTIONS}, * FROM ({MODES}) AS modes"
+        )
+        self._functions = [(name, each) for name, body in json.loads(functions or "[]") for each in assignments(body)]
+        self._constraints = Constraints(query, has_deferred, has_immediate)
+        self._marker = info.parameter_status(MARKER)
+        self._last_keepalive = time.monotonic()
+        self._own: Settings = dict(zip(TRACKED, values))
+        # The settings with which the next entry starts.
+        self._next = self._own | tenant
+        # The names that the current entry has set with LOCAL, and without it.
+        self._local: set[str] = set()
+        self._lasting: set[str] = set()
+        self._may_lack_guard = False
+        self._may_have_new_constraints = False
+        self.has_missed_a_change = False
+        if changes := difference(self._next, self._own):
+            self._constraints.restore_modes(after=self._read_changes(after=assign(changes, is_local=True)))
+
+    def observe(self, statement: str) -> None:
+        if "close" in statement and "close all" in " ".join(statement.split()):
+            self._may_lack_guard = True
+        if "deferrable" in statement or "initially deferred" in statement:
+            self._may_have_new_constraints = True
+        changes = list(assignments(statement)) if "set" in statement else []
+        for function, change in self._functions:
+            if function in statement and is_called(function, statement):
+                changes.append(change)
+        for name, is_local in changes:
+            if not is_local:
+                self._local.discard(name)
+                self._lasting.add(name)
+            elif name not in self._local:
+                if name in self._lasting and name in TENANT_SETTINGS:
+                    # The local value is about to hide the one that has to outlast the entry.
+                    [(self._next[name],)] = self._query(f"SELECT current_setting('{name}')")
+                self._local.add(name)
+
+    def end_entry(self) -> None:
+        """This sends nothing, unless the entry has changed a setting or the database has deferrable constraints."""
+        # After a swallowed error, PostgreSQL would turn COMMIT into a rollback without reporting it.
+        if self._info.transaction_status != IN_TRANSACTION:
+            raise misuse(ENDED_TRANSACTION)
+        if self._may_have_new_constraints:
+            self._may_have_new_constraints = False
+            self._constraints = Constraints(self._query, *self._query(MODES)[0])
+        # The check comes first, because deferred triggers must see the settings of their own entry.
+        statements = self._constraints.check
+        if self._local:
+            statements += assign(_subset(self._next, self._local), is_local=True)
+            self._local.clear()
+        if self._lasting or self._info.parameter_status(MARKER) != self._marker:
+            statements = self._read_changes(after=statements)
+            self._lasting.clear()
+        if self._may_lack_guard:
+            self._may_lack_guard = False
+            statements += "" if self._query(f"SELECT {HAS_GUARD}") == [(True,)] else GUARD
+        if (now := time.monotonic()) - self._last_keepalive > KEEPALIVE_SECONDS:
+            self._last_keepalive = now
+            statements = statements or "SELECT;"
+        self._constraints.restore_modes(after=statements)
+
+    def finish(self) -> Settings:
+        """Restores the receiver's own settings until the commit, and returns the tenant that the entries have left."""
+        # This checks the constraints that a function has created, or that a migration has added during the batch.
+        [(*state, has_guard)] = self._query(f"SET CONSTRAINTS ALL IMMEDIATE; SELECT {STATE}, {HAS_GUARD}")
+        current = self._settings_in(state)
+        statements = assign(difference(self._own, current), is_local=True)
+        if statements := statements + ("CLOSE holdfast_guard" if has_guard else ""):
+            self._query(statements)
+        tenant = {name: current[name] for name in TENANT_SETTINGS}
+        self.has_missed_a_change = bool(difference(tenant, self._next))
+        return tenant
+
+    def _read_changes(self, *, after: str) -> str:
+        """Adopts the session's tenant, and returns the statements that prepare the next entry.
+
+        That entry may read shared tables before it selects its own tenant. The receiver's table stands for those.
+        """
+        [(*state, is_permitted, is_visible)] = self._query(
+            f"{after} SELECT {STATE}, has_table_privilege({self._table}::oid, 'INSERT'), "
+            f"pg_table_is_visible({self._table}::oid)"
+        )
+        current, statements = self._settings_in(state), ""
+        if not is_permitted:
+            user = difference({name: self._own[name] for name in ("session_authorization", "role")}, current)
+            statements = assign(user, is_local=False)
+            current |= user
+        self._next = self._own | {name: current[name] for name in TENANT_SETTINGS}
+        path, own_path = current["search_path"], self._own["search_path"]
+        if not is_visible and not f", {path}".endswith(f", {own_path}"):
+            self._next["search_path"] = f"{path}, {own_path}" if path else own_path
+        return statements + assign(difference(self._next, current), is_local=True)
+
+    def _settings_in(self, state: list[Any]) -> Settings:
+        transaction, *values = state
+        if transaction != self._transaction:
+            raise misuse(ENDED_TRANSACTION)
+        return dict(zip(TRACKED, values))
