@@ -41,14 +41,41 @@ struct SQLiteSession: Sendable {
 
     /// Undoes what the value of ``state`` shows; usually that is nothing, and takes no statement.
     func reset(from state: String, _ query: RegionService.Query) async throws {
+        try await dropLeftovers(from: state, query)
+        try await restorePragmas(from: state, query)
+    }
+
+    /// Restores the pragmas that have changed according to the value of ``state``.
+    func restorePragmas(from state: String, _ query: RegionService.Query) async throws {
         for (pragma, (own, found)) in zip(Self.pragmas, zip(ownValues, state)) where own != found {
             _ = try await query("PRAGMA \(pragma.name) = \(own)")
         }
+    }
+
+    /// Drops the temporary objects of writes, if the value of ``state`` shows any.
+    ///
+    /// Each round drops the objects of the earliest stage that has any. Triggers go first, so that none fires. A virtual
+    /// table needs its shadow tables until it is dropped, and a child table needs its parent and the parent's indexes.
+    func dropLeftovers(from state: String, _ query: RegionService.Query) async throws {
         guard state.last == "1" else { return }
-        // Newer objects go first, because they may reference older ones.
-        let drop = #"'DROP ' || type || ' IF EXISTS temp."' || replace(name, '"', '""') || '"'"#
-        for statement in try await query("SELECT \(drop) \(leftovers) ORDER BY rowid DESC") {
-            _ = try await query(statement)
+        let nextDrops = """
+            WITH parents AS (
+                SELECT link."table" FROM sqlite_temp_master AS child, pragma_foreign_key_list(child.name, 'temp') AS link
+                WHERE child.type = 'table' AND link."table" <> child.name COLLATE NOCASE
+            ), objects AS (
+                SELECT rowid AS number, type, name, CASE
+                    WHEN type = 'trigger' THEN 1 WHEN rootpage = 0 THEN 2 WHEN type = 'index' THEN 5
+                    WHEN name COLLATE NOCASE IN parents THEN 4 ELSE 3
+                END AS stage \(leftovers)
+            )
+            SELECT 'DROP ' || type || ' IF EXISTS temp."' || replace(name, '"', '""') || '"' FROM objects
+            WHERE stage = (SELECT min(stage) FROM objects) ORDER BY number DESC
+            """
+        // An authorizer can make SQLite ignore a DROP, so a round without an effect ends the loop too.
+        var previous: [String] = []
+        while case let drops = try await query(nextDrops), !drops.isEmpty, drops != previous {
+            for statement in drops { _ = try await query(statement) }
+            previous = drops
         }
     }
 
