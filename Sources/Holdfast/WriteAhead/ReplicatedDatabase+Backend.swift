@@ -30,6 +30,13 @@ extension ReplicatedDatabase {
         package var causeByCode: (@Sendable (_ error: any Error) -> ErrorCause?)?
         let errorFormat = Lock<ErrorFormat?>(nil)
 
+        /// Returns whether the open transaction of a SQLite connection has unresolved foreign keys.
+        ///
+        /// Call `sqlite3_db_status` with `SQLITE_DBSTATUS_DEFERRED_FKS` on the dedicated connection, and return whether
+        /// the current value is not zero. If this is nil, the default, each write scans all tables that have a deferred
+        /// foreign key. `HoldfastGRDB` sets it, and it is never called for PostgreSQL.
+        public var hasDeferredViolations: (@Sendable () async throws -> Bool)?
+
         /// How long request IDs and results are kept at least, in milliseconds; nil, the default, keeps them for ever.
         ///
         /// A request that is repeated after its ID has expired takes effect again.

@@ -10,17 +10,38 @@ struct SQLiteForeignKeys {
     private let isOpen: String
     /// The schema version before the next write; empty if the connection does not enforce foreign keys.
     private var schema: String
+    /// The rowids in `sqlite_master` of the tables that may have a deferred key in that version, as an SQL list.
+    private var deferredTables: String
 
-    private static let schemaVersion =
-        "coalesce((SELECT '' || schema_version FROM pragma_schema_version, pragma_foreign_keys WHERE foreign_keys), '')"
+    /// A table in which each row is a deferred violation; it is empty except during ``clearNegativeCount(_:)``.
+    static let orphanTable = """
+        CREATE TEMP TABLE IF NOT EXISTS holdfast_orphans (
+            id DEFAULT 0 REFERENCES holdfast_transaction DEFERRABLE INITIALLY DEFERRED
+        )
+        """
+    /// Limits that table to about a million rows.
+    private static let orphanDoublingsMax = 20
+
+    private static let schemaVersion = "(SELECT * FROM pragma_schema_version)"
+    /// A false match only costs time, and `upper` keeps the pragma `case_sensitive_like` from hiding a table.
+    private static let findDeferredTables = """
+        SELECT coalesce(group_concat(rowid), '') FROM sqlite_master
+        WHERE type = 'table' AND upper(sql) LIKE '%DEFERRABLE%INITIALLY%DEFERRED%'
+        """
 
     init(_ transaction: WALTransaction, _ session: SQLiteSession) async throws {
         (backend, self.session, isOpen) = (transaction.connection.backend, session, transaction.isOpen)
-        let columns = SQLDialect.sqlite.joined(Self.schemaVersion, session.state)
-        let fields = try await transaction.connection.query("SELECT \(columns)").flatMap(SQLDialect.fields)
-        schema = fields.first ?? ""
+        let columns = SQLDialect.sqlite.joined(
+            "iif(foreign_keys, \(Self.schemaVersion), '')",
+            "iif(foreign_keys, (\(Self.findDeferredTables)), '')",
+            session.state
+        )
+        let row = try await transaction.connection.query("SELECT \(columns) FROM pragma_foreign_keys").first
+        guard let fields = row.map(SQLDialect.fields), fields.count == 3 else { throw WALTransaction.Lost() }
+        schema = fields[0]
+        deferredTables = fields[1]
         // A write that has rolled back the previous transaction may have left a pragma behind.
-        try await session.reset(from: fields.last ?? "", backend.connection)
+        try await session.reset(from: fields[2], backend.connection)
     }
 
     @discardableResult
@@ -28,32 +49,77 @@ struct SQLiteForeignKeys {
 
     /// Checks the write that is in the open savepoint, resets the session, and returns the state after the write.
     func checked(after write: OutstandingWrite, isNew: Bool) async throws -> Self {
-        // The pattern only narrows down the tables to scan, so a false match is harmless.
-        let orphan = """
-            coalesce((SELECT candidate.name FROM (
-                SELECT name FROM sqlite_master WHERE type = 'table' AND \(schema.isEmpty ? 0 : 1)
-                AND (defer_foreign_keys OR sql LIKE '%DEFERRABLE%INITIALLY%DEFERRED%')
-            ) AS candidate WHERE EXISTS (SELECT 1 FROM pragma_foreign_key_check(candidate.name))), '')
-            """
-        let columns = SQLDialect.sqlite.joined(Self.schemaVersion, session.state, orphan)
-        let row = try await query("SELECT \(columns) FROM pragma_defer_foreign_keys WHERE \(isOpen)").first
-        guard let fields = row.map(SQLDialect.fields), fields.count >= 3 else { throw WALTransaction.Lost() }
-        let (isMigration, table) = (fields[0] != schema, fields[2])
+        let columns = SQLDialect.sqlite.joined(Self.schemaVersion, session.state)
+        let row = try await query("SELECT \(columns) WHERE \(isOpen)").first
+        guard let fields = row.map(SQLDialect.fields), fields.count == 2 else { throw WALTransaction.Lost() }
+        let state = fields[1]
+        guard !schema.isEmpty else {
+            try await session.reset(from: state, backend.connection)
+            return self
+        }
+        let isMigration = fields[0] != schema
         var next = self
         if isMigration {
             if isNew { try await checkDrops(by: write) }
             next.schema = fields[0]
+            next.deferredTables = try await query(Self.findDeferredTables).first ?? ""
         }
-        // An orphan that is older than the transaction does not prevent its commit. Dropping a parent table can, even
-        // if no orphan remains.
-        if isMigration || !table.isEmpty, try await blocksCommit() ?? !table.isEmpty {
-            throw DeferredConstraintViolation(table: table)
+        // The violations of temporary tables disappear with them. The pragmas must wait until after the check, because
+        // turning `defer_foreign_keys` off makes SQLite forget violations.
+        try await session.dropLeftovers(from: state, backend.connection)
+        try await next.checkDeferred(isMigration: isMigration, defersAll: SQLiteSession.defersAllKeys(in: state))
+        try await session.restorePragmas(from: state, backend.connection)
+        if let hasViolations = backend.hasDeferredViolations, isMigration || !deferredTables.isEmpty {
+            try await clearNegativeCount(hasViolations)
         }
-        try await session.reset(from: fields[1], backend.connection)
         return next
     }
 
     // MARK: Deferred violations
+
+    /// Throws if the transaction could not commit.
+    ///
+    /// SQLite's count of violations decides that, and not the rows. An orphan that is older than the transaction does
+    /// not prevent its commit. Dropping a parent table or changing `defer_foreign_keys` can, even if no orphan remains.
+    private func checkDeferred(isMigration: Bool, defersAll: Bool) async throws {
+        if let hasViolations = backend.hasDeferredViolations {
+            guard try await hasViolations() else { return }
+            throw DeferredConstraintViolation(table: try await tableWithOrphan(defersAll: defersAll) ?? "")
+        }
+        // Finding out the count with SQL makes SQLite read its schema again, which costs more than a short scan.
+        let table = try await tableWithOrphan(defersAll: defersAll)
+        if isMigration || table != nil || defersAll && !deferredTables.isEmpty,
+            try await blocksCommit() ?? (table != nil)
+        {
+            throw DeferredConstraintViolation(table: table ?? "")
+        }
+    }
+
+    /// Scans the tables whose keys are deferred, and returns the first one that violates a key.
+    private func tableWithOrphan(defersAll: Bool) async throws -> String? {
+        guard defersAll || !deferredTables.isEmpty else { return nil }
+        let isCandidate = defersAll ? "type = 'table'" : "rowid IN (\(deferredTables))"
+        return try await query(
+            """
+            SELECT candidate.name FROM (SELECT name FROM sqlite_master WHERE \(isCandidate)) AS candidate
+            WHERE EXISTS (SELECT 1 FROM pragma_foreign_key_check(candidate.name)) LIMIT 1
+            """
+        ).first
+    }
+
+    /// Raises SQLite's count of violations to zero, as a commit would.
+    ///
+    /// A write that inserts the parent of old orphans can leave the count negative. That would hide a violation by the
+    /// next write, which a region that groups the writes differently could then not commit. So this adds orphans until
+    /// the count is positive, and deletes them again, during which SQLite stops counting down at zero.
+    private func clearNegativeCount(_ hasViolations: () async throws -> Bool) async throws {
+        try await query("INSERT INTO temp.holdfast_orphans DEFAULT VALUES")
+        for _ in 0..<Self.orphanDoublingsMax {
+            if try await hasViolations() { break }
+            try await query("INSERT INTO temp.holdfast_orphans SELECT id FROM temp.holdfast_orphans")
+        }
+        try await query("DELETE FROM temp.holdfast_orphans")
+    }
 
     /// Whether the transaction has deferred violations; nil if this version of SQLite does not reveal that.
     ///

@@ -39,6 +39,9 @@ struct SQLiteSession: Sendable {
     /// An expression for the present state, which callers add to a statement that they send anyway.
     var state: String { "\(Self.values) || EXISTS (SELECT 1 \(leftovers))" }
 
+    /// Whether `defer_foreign_keys` is on according to the value of ``state``.
+    static func defersAllKeys(in state: String) -> Bool { state.first == "1" }
+
     /// Undoes what the value of ``state`` shows; usually that is nothing, and takes no statement.
     func reset(from state: String, _ query: RegionService.Query) async throws {
         try await dropLeftovers(from: state, query)
@@ -54,13 +57,15 @@ struct SQLiteSession: Sendable {
 
     /// Drops the temporary objects of writes, if the value of ``state`` shows any.
     ///
-    /// Each round drops the objects of the earliest stage that has any. Triggers go first, so that none fires. A virtual
-    /// table needs its shadow tables until it is dropped, and a child table needs its parent and the parent's indexes.
+    /// Each round drops the objects of the earliest stage that has any. Triggers go first, so that none fires. Virtual
+    /// tables, which have no root page, need their shadow tables until they are dropped. A child table likewise needs
+    /// its parent and the parent's indexes.
     func dropLeftovers(from state: String, _ query: RegionService.Query) async throws {
         guard state.last == "1" else { return }
         let nextDrops = """
             WITH parents AS (
-                SELECT link."table" FROM sqlite_temp_master AS child, pragma_foreign_key_list(child.name, 'temp') AS link
+                SELECT link."table"
+                FROM sqlite_temp_master AS child, pragma_foreign_key_list(child.name, 'temp') AS link
                 WHERE child.type = 'table' AND link."table" <> child.name COLLATE NOCASE
             ), objects AS (
                 SELECT rowid AS number, type, name, CASE

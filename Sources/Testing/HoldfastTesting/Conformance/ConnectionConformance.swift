@@ -29,6 +29,7 @@ public struct ConnectionConformance: Sendable {
             ("a conflict with another connection's lock is transient", conflicts),
             ("commits are durable, and locks are waited for", settings),
             ("the driver reconnects after PostgreSQL has ended its session", reconnection),
+            ("hasDeferredViolations, if it is set, reports the state of this connection", deferredViolations),
         ]
         return zip(Self.firstLine..., checks).map { line, check in
             ConformanceCase(line, check.0) {
@@ -102,6 +103,24 @@ public struct ConnectionConformance: Sendable {
             try? await session.run(statement)
         }
         try await session.expect(Self.rows, [])
+    }
+
+    private func deferredViolations(_ session: Session) async throws {
+        guard !session.isPostgres, let hasViolations = session.backend.hasDeferredViolations else { return }
+        try await session.run(
+            "PRAGMA foreign_keys = ON",
+            "BEGIN",
+            "ALTER TABLE holdfast_conformance ADD parent REFERENCES holdfast_conformance DEFERRABLE INITIALLY DEFERRED"
+        )
+        for (row, expected) in [("1, 2", true), ("2, NULL", false)] {
+            try await session.run("INSERT INTO holdfast_conformance VALUES (\(row))")
+            guard try await hasViolations() == expected else {
+                throw ConformanceFailure(
+                    "Backend.hasDeferredViolations returned \(!expected) instead of \(expected). "
+                        + "Make it read SQLITE_DBSTATUS_DEFERRED_FKS on the dedicated connection."
+                )
+            }
+        }
     }
 
     private struct Session: Sendable {
