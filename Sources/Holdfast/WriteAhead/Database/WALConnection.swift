@@ -272,7 +272,10 @@ final class WALConnection: Sendable {
     /// Records the state of the session at the first use, and restores it later, because the connection may be new.
     private func restoredSession(_ dialect: SQLDialect, _ known: State) async throws -> WALTransaction.Session {
         let inspect: RegionService.Query = { try await self.inspect($0) }
-        if dialect == .sqlite { try await query(SQLiteSession.markTable) }
+        if dialect == .sqlite {
+            try await query(SQLiteSession.markTable)
+            if backend.hasDeferredViolations != nil { try await query(SQLiteForeignKeys.orphanTable) }
+        }
         switch (known.session, dialect) {
         case (nil, .sqlite): return .sqlite(try await SQLiteSession { try await self.query($0) })
         case (nil, .postgres): return .postgres(try await PostgresSession(inspect))
