@@ -37,6 +37,13 @@ extension ReplicatedDatabase {
         /// foreign key. `HoldfastGRDB` sets it, and it is never called for PostgreSQL.
         public var hasDeferredViolations: (@Sendable () async throws -> Bool)?
 
+        /// The executor on which Holdfast applies a batch of writes; nil, the default, keeps that of the calling task.
+        ///
+        /// With the driver's own queue or event loop, the statements of a batch need no switch of threads. The
+        /// backend's closures are then called both on that executor and elsewhere. They must still submit their work to
+        /// the driver asynchronously: `DispatchQueue.sync` would deadlock. `HoldfastGRDB` sets it.
+        public var executor: (any TaskExecutor)?
+
         /// How long request IDs and results are kept at least, in milliseconds; nil, the default, keeps them for ever.
         ///
         /// A request that is repeated after its ID has expired takes effect again.

@@ -139,9 +139,12 @@ final class WALWriter: RegionWorker {
         blockage.withLock { $0.beginTransaction(at: time.elapsedMilliseconds) }
         let results = try await connection.transaction { transaction in
             let start = transaction.cursor
-            let (applied, results) = try await apply(batch, in: &transaction)
-            let entries = applied.map(\.entry)
-            try await transaction.save(applied)
+            // The append stays off the driver's executor, where a later statement could block the tasks that it starts.
+            let (entries, results) = try await withTaskExecutorPreference(connection.backend.executor) {
+                let (applied, results) = try await apply(batch, in: &transaction)
+                try await transaction.save(applied)
+                return (applied.map(\.entry), results)
+            }
             // Append even if there are no entries. If the store accepts the append, that proves that this region was
             // the primary and had the latest state when it found the batch's duplicates and rejections.
             var append = WALCommand.Append(

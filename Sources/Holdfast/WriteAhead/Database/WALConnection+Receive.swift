@@ -70,7 +70,11 @@ extension WALConnection {
         var current = missing.first
         do {
             while true {
-                let response = try await transaction { try await apply(delivery, in: &$0, current: &current) }
+                let response = try await transaction { transaction in
+                    try await withTaskExecutorPreference(backend.executor) {
+                        try await apply(delivery, in: &transaction, current: &current)
+                    }
+                }
                 if let response { return response }
             }
         } catch {
