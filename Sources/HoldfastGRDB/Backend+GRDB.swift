@@ -1,6 +1,7 @@
 #if GRDB
 public import GRDB
 public import Holdfast
+private import Platform
 
 extension ReplicatedDatabase.Backend {
     /// Opens a dedicated connection to a SQLite database, and creates the file if it is missing.
@@ -47,8 +48,12 @@ extension ReplicatedDatabase.Backend {
                 }
             }
         )
+        backend.executor = HandedExecutor { job in queue.asyncWriteWithoutTransaction { _ in job() } }
         backend.causeByCode = { ($0 as? DatabaseError)?.cause }
         backend.isTransient = { ($0 as? DatabaseError)?.cause.isTransient }
+        #if canImport(GRDBSQLite)
+        backend.hasDeferredViolations = { try await queue.writeWithoutTransaction { try $0.hasDeferredViolations() } }
+        #endif
         return backend
     }
 }

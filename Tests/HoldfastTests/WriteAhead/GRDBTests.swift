@@ -1,8 +1,10 @@
 #if GRDB
+import Dispatch
 import GRDB
 import Holdfast
 import HoldfastGRDB
 import HoldfastTesting
+import Platform
 import TestSupport
 import Testing
 
@@ -11,6 +13,78 @@ import Testing
         let directory = try TemporaryDirectory()
         let suite = ConnectionConformance { try .grdb(path: directory.appending("data")) { _, _ in nil } }
         for test in suite.cases { try await test.run() }
+    }
+
+    @Test("the conformance suite notices a wrong report of violations", arguments: [true, false])
+    func wrongViolations(answer: Bool) async throws {
+        let directory = try TemporaryDirectory()
+        let suite = ConnectionConformance {
+            var backend = try ReplicatedDatabase.Backend.grdb(path: directory.appending("data")) { _, _ in nil }
+            backend.hasDeferredViolations = { answer }
+            return backend
+        }
+        await #expect(throws: ConformanceFailure.self) { try await suite.cases.last?.run() }
+    }
+
+    @Test("batches stay on the writer's target queue, and the append to the store leaves it")
+    func targetQueue() async throws {
+        let directory = try TemporaryDirectory()
+        let key = DispatchSpecificKey<String>()
+        var configuration = Configuration()
+        configuration.writeTargetQueue = DispatchQueue(label: "writes")
+        configuration.writeTargetQueue?.setSpecific(key: key, value: "on the queue")
+        let places = Lock<Set<String>>([])
+        @Sendable func record(_ step: String) {
+            places.withLock { _ = $0.insert("\(step) \(DispatchQueue.getSpecific(key: key) ?? "elsewhere")") }
+        }
+        var backends: [String: ReplicatedDatabase.Backend] = [:]
+        for name in ["us", "eu"] {
+            backends[name] = try .grdb(path: directory.appending(name), configuration: configuration) { db, write in
+                try db.execute(sql: write.valueText)
+                return nil
+            }
+            let hasViolations = try #require(backends[name]).hasDeferredViolations
+            backends[name]?.hasDeferredViolations = {
+                record(name)
+                return try await hasViolations?() == true
+            }
+        }
+        let settings: WALRegion.Settings = { [backends] in $1 = backends[$0.rawValue] ?? $1 }
+        try await WALDeployment.run(databases: directory.appending, settings: settings) { d in
+            d.us.faults.withLock {
+                $0.nextAppend = { message, link in
+                    record("append")
+                    return try await link(message)
+                }
+            }
+            try await d.us.submit("a")
+            try await d.expectEqual("a=1", "first=1")
+        }
+        #expect(places.withLock { $0 } == ["us on the queue", "eu on the queue", "append elsewhere"])
+    }
+
+    @Test("cancelling the service interrupts a statement that would never end") func cancellation() async throws {
+        let directory = try TemporaryDirectory()
+        let isRunning = Lock(false)
+        let backend = try ReplicatedDatabase.Backend.grdb(path: directory.appending("us")) { db, write in
+            db.add(
+                function: DatabaseFunction("started") { _ in
+                    isRunning.withLock { $0 = true }
+                    return nil
+                }
+            )
+            try db.execute(sql: write.valueText)
+            return nil
+        }
+        let settings: WALRegion.Settings = { if $0 == "us" { $1 = backend } }
+        var request: Task<UInt64, any Error>?
+        try await WALDeployment.run(databases: directory.appending, settings: settings) { d in
+            let endless = "DELETE FROM items; \(WALRegion.numbers(.max)) SELECT count(started()) FROM s"
+            request = Task { try await d.us.submit("endless", endless) }
+            try await until { isRunning.withLock { $0 } }
+        }
+        await #expect(throws: HoldfastError.self) { try await request?.value }
+        #expect(try await backend.connection("SELECT id FROM items") == ["first"])
     }
 
     @Test("as the primary, it returns results, rejects violations, and keeps the same rows as another driver")
