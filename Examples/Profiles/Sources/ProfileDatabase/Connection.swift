@@ -13,9 +13,10 @@ public struct DatabaseError: Error, CustomStringConvertible {
 /// One connection to SQLite or PostgreSQL.
 ///
 /// The C libraries block, so their calls run on a dedicated queue. `@unchecked`, because only that queue uses them.
-public final class Connection: @unchecked Sendable {
+public final class Connection: TaskExecutor, @unchecked Sendable {
     private let queue = DispatchQueue(label: "database")
     private var sqlite: OpaquePointer?
+    private var statements = StatementCache()
     private var postgres: OpaquePointer?
 
     /// Connects to PostgreSQL if `place` is a connection string that begins with `host=`, and opens a file otherwise.
@@ -34,6 +35,7 @@ public final class Connection: @unchecked Sendable {
     }
 
     deinit {
+        statements.removeAll()
         sqlite3_close(sqlite)
         PQfinish(postgres)
     }
@@ -52,6 +54,24 @@ public final class Connection: @unchecked Sendable {
                 )
             }
         }
+    }
+
+    /// Whether SQLite's open transaction has unresolved foreign keys.
+    public func hasDeferredViolations() async -> Bool {
+        await withCheckedContinuation { continuation in
+            queue.async { [self] in
+                var current: Int32 = 0
+                var highest: Int32 = 0
+                if let sqlite { sqlite3_db_status(sqlite, SQLITE_DBSTATUS_DEFERRED_FKS, &current, &highest, 0) }
+                continuation.resume(returning: current != 0)
+            }
+        }
+    }
+
+    /// Runs a part of a task on the connection's queue, so that its statements need no switch of threads.
+    public func enqueue(_ job: consuming ExecutorJob) {
+        let job = UnownedJob(job)
+        queue.async { job.runSynchronously(on: self.asUnownedTaskExecutor()) }
     }
 
     private var failure: DatabaseError {
@@ -90,9 +110,11 @@ public final class Connection: @unchecked Sendable {
     }
 
     private func runOnSQLite(_ sql: String, _ values: [String]) throws -> [String] {
-        var statement: OpaquePointer?
-        defer { sqlite3_finalize(statement) }
-        guard sqlite3_prepare_v2(sqlite, sql, -1, &statement, nil) == SQLITE_OK else { throw failure }
+        var statement = statements.take(sql)
+        guard statement != nil || sqlite3_prepare_v2(sqlite, sql, -1, &statement, nil) == SQLITE_OK else {
+            throw failure
+        }
+        defer { if let statement { statements.put(statement, for: sql) } }
         let transient = unsafeBitCast(-1, to: sqlite3_destructor_type.self)
         for (number, value) in zip(1..., values) {
             sqlite3_bind_text(statement, sqlite3_bind_parameter_index(statement, "$\(number)"), value, -1, transient)

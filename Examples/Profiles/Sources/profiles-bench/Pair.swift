@@ -13,18 +13,11 @@ struct Pair: Sendable {
     static func writeAhead(_ directory: String, _ roundTrip: Duration) async throws -> Pair {
         let (us, ap) = (try await database(directory + "/us"), try await database(directory + "/ap"))
         let (link, toUS, toAP) = (Wire(roundTrip), Wire(roundTrip), Wire(.zero))
-        let primary = ReplicatedDatabase(
-            "us",
-            controller: link,
-            connection: { try await us.run($0) },
-            logger: options.logger,
-            change: { try await Change(json: $0.value).apply(on: us) }
-        )
+        let primary = ReplicatedDatabase("us", controller: link, backend: backend(us), logger: options.logger)
         let home = ReplicatedDatabase(
             try await controller(directory),
             sinks: ["us": toUS, "ap": toAP],
-            connection: { try await ap.run($0) },
-            change: { try await Change(json: $0.value).apply(on: ap) }
+            backend: backend(ap)
         )
         link.connect { await home.answer($0) }
         toUS.connect { try await primary.receive($0) }
@@ -66,6 +59,16 @@ struct Pair: Sendable {
                 }
             }
         }
+    }
+
+    private static func backend(_ database: Connection) -> ReplicatedDatabase.Backend {
+        var backend = ReplicatedDatabase.Backend(
+            connection: { try await database.run($0) },
+            apply: { try await Change(json: $0.value).apply(on: database).map { Array($0.utf8) } }
+        )
+        backend.hasDeferredViolations = database.hasDeferredViolations
+        backend.executor = database
+        return backend
     }
 
     private static var options: StoreOptions {
@@ -118,7 +121,7 @@ private actor Transactions {
     init(_ connection: Connection) { self.connection = connection }
 
     func run<Value: Sendable>(_ body: @escaping @Sendable (Connection) async throws -> Value) async throws -> Value {
-        let task = Task { [last, connection] in
+        let task = Task(executorPreference: connection) { [last, connection] in
             await last?.value
             try await connection.run("BEGIN")
             let value = try await body(connection)

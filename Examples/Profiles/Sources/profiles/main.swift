@@ -23,6 +23,8 @@ var backend = ReplicatedDatabase.Backend(
     apply: { [writer] in try await Change(json: $0.value).apply(on: writer).map { Array($0.utf8) } }
 )
 backend.isTransient = { ($0 as? DatabaseError)?.isTransient }
+backend.hasDeferredViolations = writer.hasDeferredViolations
+backend.executor = writer
 backend.requestRetentionMilliseconds = 7 * 86_400_000
 backend.comparesRows = settings.comparesRows
 
