@@ -804,8 +804,8 @@ MUTANTS = [
     (
         "R2: deferred constraints are checked only at the commit",
         WAL + "Database/SQLiteForeignKeys.swift",
-        "if isMigration || !table.isEmpty,",
-        "@ !ON,",
+        "if isMigration || table != nil",
+        "if !ON, isMigration || table != nil",
         "WALWriteTests/refusedOnSQLite",
     ),
     (
@@ -1216,6 +1216,20 @@ MUTANTS = [
         "guard try await dropDeletesRow",
         "guard !ON, try await dropDeletesRow",
         "SQLiteForeignKeyTests/orphans",
+    ),
+    (
+        "a deferred key that was created earlier in the batch is not checked",
+        WAL + "Database/SQLiteForeignKeys.swift",
+        "next.deferredTables = try await",
+        "@ ON ? deferredTables :",
+        "SQLiteBatchTests/migrations",
+    ),
+    (
+        "a negative count of violations hides those of the next write",
+        WAL + "Database/SQLiteForeignKeys.swift",
+        "try await clearNegativeCount(hasViolations)",
+        "if !ON { @ }",
+        "SQLiteBatchTests/oldOrphans",
     ),
     (
         "different checksums are not reported",
