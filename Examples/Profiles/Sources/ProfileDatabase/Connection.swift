@@ -15,12 +15,14 @@ public struct DatabaseError: Error, CustomStringConvertible {
 /// The C libraries block, so their calls run on a dedicated queue. `@unchecked`, because only that queue uses them.
 public final class Connection: TaskExecutor, @unchecked Sendable {
     private let queue = DispatchQueue(label: "database")
+    private let isOnQueue = DispatchSpecificKey<Bool>()
     private var sqlite: OpaquePointer?
     private var statements = StatementCache()
     private var postgres: OpaquePointer?
 
     /// Connects to PostgreSQL if `place` is a connection string that begins with `host=`, and opens a file otherwise.
     public init(_ place: String) throws {
+        queue.setSpecific(key: isOnQueue, value: true)
         if place.hasPrefix("host=") {
             // Without a lock timeout, one write that waits for a lock would hold up all others indefinitely.
             postgres = PQconnectdb(place + " options='-c client_min_messages=error -c lock_timeout=2s'")
@@ -47,24 +49,18 @@ public final class Connection: TaskExecutor, @unchecked Sendable {
         guard !values.contains(where: { $0.utf8.contains(0) }) else {
             throw DatabaseError(description: "NUL in a value")
         }
-        return try await withCheckedThrowingContinuation { continuation in
-            queue.async { [self] in
-                continuation.resume(
-                    with: Result { try postgres == nil ? runOnSQLite(sql, values) : runOnPostgres(sql, values) }
-                )
-            }
+        return try await onQueue { [self] in
+            try postgres == nil ? runOnSQLite(sql, values) : runOnPostgres(sql, values)
         }
     }
 
     /// Whether SQLite's open transaction has unresolved foreign keys.
-    public func hasDeferredViolations() async -> Bool {
-        await withCheckedContinuation { continuation in
-            queue.async { [self] in
-                var current: Int32 = 0
-                var highest: Int32 = 0
-                if let sqlite { sqlite3_db_status(sqlite, SQLITE_DBSTATUS_DEFERRED_FKS, &current, &highest, 0) }
-                continuation.resume(returning: current != 0)
-            }
+    public func hasDeferredViolations() async throws -> Bool {
+        try await onQueue { [self] in
+            var current: Int32 = 0
+            var highest: Int32 = 0
+            if let sqlite { sqlite3_db_status(sqlite, SQLITE_DBSTATUS_DEFERRED_FKS, &current, &highest, 0) }
+            return current != 0
         }
     }
 
@@ -72,6 +68,13 @@ public final class Connection: TaskExecutor, @unchecked Sendable {
     public func enqueue(_ job: consuming ExecutorJob) {
         let job = UnownedJob(job)
         queue.async { job.runSynchronously(on: self.asUnownedTaskExecutor()) }
+    }
+
+    private func onQueue<Value: Sendable>(_ work: @escaping @Sendable () throws -> Value) async throws -> Value {
+        if DispatchQueue.getSpecific(key: isOnQueue) == true { return try work() }
+        return try await withCheckedThrowingContinuation { continuation in
+            queue.async { continuation.resume(with: Result(catching: work)) }
+        }
     }
 
     private var failure: DatabaseError {

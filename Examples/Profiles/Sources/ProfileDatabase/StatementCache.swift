@@ -1,4 +1,5 @@
 import CSQLite
+import Foundation
 
 /// SQLite's compiled statements by their text, because compiling a short statement costs more than running it.
 struct StatementCache {
@@ -7,10 +8,10 @@ struct StatementCache {
     private static let textBytesMax = 2048
 
     /// The keys are bytes, because `String` treats different encodings of an accented letter as equal.
-    private var statements: [[UInt8]: OpaquePointer] = [:]
+    private var statements: [Data: OpaquePointer] = [:]
 
     /// Removes and returns the statement with this text, if there is one.
-    mutating func take(_ sql: String) -> OpaquePointer? { statements.removeValue(forKey: Array(sql.utf8)) }
+    mutating func take(_ sql: String) -> OpaquePointer? { statements.removeValue(forKey: Data(sql.utf8)) }
 
     /// Takes over a statement that has run, and keeps or finalizes it.
     mutating func put(_ statement: OpaquePointer, for sql: String) {
@@ -22,7 +23,7 @@ struct StatementCache {
         sqlite3_reset(statement)
         sqlite3_clear_bindings(statement)
         if statements.count == Self.countMax { removeAll() }
-        statements[Array(sql.utf8)] = statement
+        statements[Data(sql.utf8)] = statement
     }
 
     /// Finalizes all statements, without which their connection cannot close.
