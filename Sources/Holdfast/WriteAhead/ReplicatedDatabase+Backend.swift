@@ -40,8 +40,8 @@ extension ReplicatedDatabase {
         /// The executor on which Holdfast applies a batch of writes; nil, the default, keeps that of the calling task.
         ///
         /// With the driver's own queue or event loop, the statements of a batch need no switch of threads. The
-        /// backend's closures are then called both on that executor and elsewhere. They must still submit their work to
-        /// the driver asynchronously: `DispatchQueue.sync` would deadlock. `HoldfastGRDB` sets it.
+        /// backend's closures are then called both on that executor and elsewhere. They must not block while they wait
+        /// for it, as `DispatchQueue.sync` does, because that would deadlock. `HoldfastGRDB` sets it.
         public var executor: (any TaskExecutor)?
 
         /// How long request IDs and results are kept at least, in milliseconds; nil, the default, keeps them for ever.
