@@ -804,8 +804,8 @@ MUTANTS = [
     (
         "R2: deferred constraints are checked only at the commit",
         WAL + "Database/SQLiteForeignKeys.swift",
-        "if isMigration || table != nil",
-        "if !ON, isMigration || table != nil",
+        "if isMigration || !table.isEmpty",
+        "if !ON, isMigration || !table.isEmpty",
         "WALWriteTests/refusedOnSQLite",
     ),
     (

@@ -27,13 +27,18 @@ import Testing
         #expect(before.statements == 3 && before.steps > 0)
     }
 
-    @Test("nor with a table that has a deferred key", arguments: ["", "PRAGMA defer_foreign_keys = ON;"])
+    @Test("a table with a deferred key is not scanned", arguments: ["", "PRAGMA defer_foreign_keys = ON;"])
     func largeTable(pragma: String) async throws {
         let database = try CountingDatabase("\(Self.schema); \(Self.lateTable)")
         let before = try await database.cost(of: pragma + Self.plainWrite)
         try await database.expect([(WALRegion.numbers(1000) + " INSERT INTO late SELECT 1 FROM s", .applied)])
         #expect(try await database.cost(of: pragma + Self.plainWrite) == before)
         #expect(before.statements == (pragma.isEmpty ? 5 : 6))
+    }
+
+    @Test("the scan for a driver that cannot ask SQLite takes no further statement") func scan() async throws {
+        let database = try CountingDatabase("\(Self.schema); \(Self.lateTable)", asksSQLite: false)
+        #expect(try await database.cost(of: Self.plainWrite).statements == 3)
     }
 
     @Test("the check follows migrations and pragmas", arguments: [true, false])

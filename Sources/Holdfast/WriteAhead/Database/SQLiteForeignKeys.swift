@@ -49,9 +49,9 @@ struct SQLiteForeignKeys {
 
     /// Checks the write that is in the open savepoint, resets the session, and returns the state after the write.
     func checked(after write: OutstandingWrite, isNew: Bool) async throws -> Self {
-        let columns = SQLDialect.sqlite.joined(Self.schemaVersion, session.state)
+        let columns = SQLDialect.sqlite.joined(Self.schemaVersion, session.state, routineScan)
         let row = try await query("SELECT \(columns) WHERE \(isOpen)").first
-        guard let fields = row.map(SQLDialect.fields), fields.count == 2 else { throw WALTransaction.Lost() }
+        guard let fields = row.map(SQLDialect.fields), fields.count >= 3 else { throw WALTransaction.Lost() }
         let state = fields[1]
         guard !schema.isEmpty else {
             try await session.reset(from: state, backend.connection)
@@ -67,7 +67,8 @@ struct SQLiteForeignKeys {
         // The violations of temporary tables disappear with them. The pragmas must wait until after the check, because
         // turning `defer_foreign_keys` off makes SQLite forget violations.
         try await session.dropLeftovers(from: state, backend.connection)
-        try await next.checkDeferred(isMigration: isMigration, defersAll: SQLiteSession.defersAllKeys(in: state))
+        let defersAll = SQLiteSession.defersAllKeys(in: state)
+        try await next.checkDeferred(isMigration: isMigration, defersAll: defersAll, routineResult: fields[2])
         try await session.restorePragmas(from: state, backend.connection)
         if let hasViolations = backend.hasDeferredViolations, isMigration || !deferredTables.isEmpty {
             try await clearNegativeCount(hasViolations)
@@ -81,30 +82,37 @@ struct SQLiteForeignKeys {
     ///
     /// SQLite's count of violations decides that, and not the rows. An orphan that is older than the transaction does
     /// not prevent its commit. Dropping a parent table or changing `defer_foreign_keys` can, even if no orphan remains.
-    private func checkDeferred(isMigration: Bool, defersAll: Bool) async throws {
+    private func checkDeferred(isMigration: Bool, defersAll: Bool, routineResult: String) async throws {
+        func scanNow() async throws -> String { try await query("SELECT \(scan(allTables: defersAll))").first ?? "" }
         if let hasViolations = backend.hasDeferredViolations {
             guard try await hasViolations() else { return }
-            throw DeferredConstraintViolation(table: try await tableWithOrphan(defersAll: defersAll) ?? "")
+            throw DeferredConstraintViolation(table: try await scanNow())
         }
         // Finding out the count with SQL makes SQLite read its schema again, which costs more than a short scan.
-        let table = try await tableWithOrphan(defersAll: defersAll)
-        if isMigration || table != nil || defersAll && !deferredTables.isEmpty,
-            try await blocksCommit() ?? (table != nil)
+        let table = isMigration || defersAll ? try await scanNow() : routineResult
+        if isMigration || !table.isEmpty || defersAll && !deferredTables.isEmpty,
+            try await blocksCommit() ?? !table.isEmpty
         {
-            throw DeferredConstraintViolation(table: table ?? "")
+            throw DeferredConstraintViolation(table: table)
         }
     }
 
-    /// Scans the tables whose keys are deferred, and returns the first one that violates a key.
-    private func tableWithOrphan(defersAll: Bool) async throws -> String? {
-        guard defersAll || !deferredTables.isEmpty else { return nil }
-        let isCandidate = defersAll ? "type = 'table'" : "rowid IN (\(deferredTables))"
-        return try await query(
+    /// An expression for the first table with an orphan, among all or those with deferred keys; empty if none has one.
+    private func scan(allTables: Bool) -> String {
+        let isCandidate = allTables ? "type = 'table'" : "rowid IN (\(deferredTables))"
+        return """
+            coalesce((
+                SELECT candidate.name FROM (SELECT name FROM sqlite_master WHERE \(isCandidate)) AS candidate
+                WHERE EXISTS (SELECT 1 FROM pragma_foreign_key_check(candidate.name))
+            ), '')
             """
-            SELECT candidate.name FROM (SELECT name FROM sqlite_master WHERE \(isCandidate)) AS candidate
-            WHERE EXISTS (SELECT 1 FROM pragma_foreign_key_check(candidate.name)) LIMIT 1
-            """
-        ).first
+    }
+
+    /// The scan after an ordinary write if the driver cannot ask SQLite; as an expression, it costs no round trip.
+    private var routineScan: String {
+        guard backend.hasDeferredViolations == nil, !deferredTables.isEmpty else { return "''" }
+        let isOrdinary = "\(Self.schemaVersion) = \(schema) AND NOT (SELECT * FROM pragma_defer_foreign_keys)"
+        return "iif(\(isOrdinary), \(scan(allTables: false)), '')"
     }
 
     /// Raises SQLite's count of violations to zero, as a commit would.
