@@ -52,7 +52,7 @@ import Testing
                 }
                 return true
             }
-            if isReverse { try queue.backward(1...1400, take) } else { try queue.forward(1...1400, take) }
+            if isReverse { try queue.scanBackward(1...1400, take) } else { try queue.scanForward(1...1400, take) }
             return (positions, gaps)
         }
         for await _ in begun { break }

@@ -38,7 +38,7 @@ import Testing
     func newest(order: [UInt64]) {
         var rows = SalvagedRows()
         for writes in order {
-            for pair in page(after: writes) { rows.take(pair, page: writes) }
+            for pair in page(after: writes) { rows.addPair(pair, page: writes) }
         }
         #expect(rows.newSuperblock(store: StoreID(high: 1, low: 2), now: Self.now) == superblock(after: 3))
         #expect(rows.raft[RaftRows.appliedKey] == page(after: 3).last?.value)
@@ -47,7 +47,7 @@ import Testing
     @Test("the loss of one row of the superblock does not lose the others", arguments: ["format", "store", "queues"])
     func missing(name: String) {
         var rows = SalvagedRows()
-        for pair in page(after: 1) where pair.key != Key.text(name) { rows.take(pair, page: 2) }
+        for pair in page(after: 1) where pair.key != Key.text(name) { rows.addPair(pair, page: 2) }
         let recovered = rows.newSuperblock(store: .random(), now: Self.now)
         #expect(recovered.mode == .replicated(cluster: [9]) && recovered.outbox == superblock(after: 1).outbox)
     }

@@ -29,7 +29,7 @@ import Testing
                     for entry in contents[region.region]?.entries ?? [] { try loader.add(entry, to: region.region) }
                 }
                 try reader.forEachRow(of: header, loader.add)
-                _ = try loader.finish(new, leftMeanwhile: [])
+                _ = try loader.finish(new, acknowledgedMeanwhile: [])
             case .recover: _ = try StoreRecover.run(path, to: new, now: time)
             }
         }

@@ -203,7 +203,7 @@ enum TextTargets {
         var digest = LineDigest()
         var entries: UInt64 = 0
         for line in lines {
-            digest.take(line)
+            digest.update(with: line)
             if let members = try? JSON(parsing: line).members, members["position"] != nil { entries += 1 }
         }
         let trailer = JSON.object([

@@ -65,6 +65,6 @@ enum KillTask {
             for entry in contents[region.region]?.entries ?? [] { try loader.add(entry, to: region.region) }
         }
         try reader.forEachRow(of: header, loader.add)
-        _ = try loader.finish(destination, leftMeanwhile: [])
+        _ = try loader.finish(destination, acknowledgedMeanwhile: [])
     }
 }

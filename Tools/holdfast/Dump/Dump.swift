@@ -58,7 +58,7 @@ struct Dump: ParsableCommand, Interruptible {
         let snapshot = try PlugSnapshot.open(argument.store)
         let closed =
             consistent && snapshot == nil
-            ? try ClosedStore(argument.store, otherwise: ", or dump without --consistent.") : nil
+            ? try ClosedStore(argument.store, alternative: ", or dump without --consistent.") : nil
         defer { withExtendedLifetime(closed) {} }
         let staleness = consistent ? nil : argument.path.waitForReplica(milliseconds: 30_000)
         let reader = try snapshot?.openReader() ?? closed?.reader ?? StoreLocation(argument.path.given).openReader()
@@ -67,12 +67,14 @@ struct Dump: ParsableCommand, Interruptible {
             try canRowsChange ? RowSpool.capture(reader) : (reader.dumpHeader(withRows: !entriesOnly), nil)
         var printer = DumpPrinter(entriesOnly: entriesOnly)
         do {
-            for line in header.lines { try printer.structure(line) }
-            var left: [JSON] = []
-            for region in header.regions { left += try dump(region, of: header, reader, &printer) }
-            let printRow = { try printer.structure(Self.json((table: $0, key: $1, value: $2))) }
+            for line in header.lines { try printer.printMetadata(line) }
+            var acknowledged: [JSON] = []
+            for region in header.regions {
+                acknowledged += try dumpQueue(region, of: header, from: reader, to: &printer)
+            }
+            let printRow = { try printer.printMetadata(Self.json((table: $0, key: $1, value: $2))) }
             if let spool { try spool.forEachRow(printRow) } else { try reader.forEachRow(of: header, printRow) }
-            try printer.end(left)
+            try printer.printTrailer(acknowledged: acknowledged)
         } catch {
             // Print all valid lines before the error is reported.
             try? printer.flush()
@@ -84,22 +86,22 @@ struct Dump: ParsableCommand, Interruptible {
     }
 
     /// Prints the entries of a region; returns the positions that were acknowledged before they could be read.
-    private func dump(
+    private func dumpQueue(
         _ region: DumpHeader.Region,
         of header: DumpHeader,
-        _ reader: StoreReader,
-        _ printer: inout DumpPrinter
+        from reader: StoreReader,
+        to printer: inout DumpPrinter
     ) throws -> [JSON] {
         let name = region.region
         guard let row = header.regionRows[name] else { return [] }
         let queue = QueueReader(reader, name, row, beyond: region.beyond)
-        var left: [ClosedRange<UInt64>] = []
+        var acknowledged: [ClosedRange<UInt64>] = []
         // Read the option once, because its property wrapper is too slow to access for each entry.
         let values = values.form
         if region.through >= region.head {
             let range = region.head...region.through
             var done: UInt64 = 0
-            try queue.forward(range) { block in
+            try queue.scanForward(range) { block in
                 switch block {
                 case .damaged(let position, let reason):
                     throw Failure.damaged(
@@ -107,10 +109,11 @@ struct Dump: ParsableCommand, Interruptible {
                         "Region \(name), block at position \(position): \(reason). The dump ends here."
                     )
                 case .gap(let positions) where region.gaps?.areRecorded(positions) == true: break
-                case .gap(let positions): left += try explain(positions, name, row, queue)
+                case .gap(let positions):
+                    acknowledged += try acknowledgedRanges(in: positions, region: name, row: row, queue: queue)
                 case .entries(let entries):
                     for entry in entries where range.contains(entry.position) {
-                        try printer.entry(entry.json(name, values))
+                        try printer.printEntry(entry.json(name, values))
                     }
                     done += UInt64(entries.count)
                     // A damaged row can span more positions than `range.count` can represent.
@@ -119,8 +122,8 @@ struct Dump: ParsableCommand, Interruptible {
                 return true
             }
         }
-        if let failure = queue.failureBeyond(argument.store) { throw failure }
-        return left.map { $0.json(name) }
+        if let failure = queue.blockBeyondTailError(argument.store) { throw failure }
+        return acknowledged.map { $0.json(name) }
     }
 
     /// Returns the positions in a gap that were acknowledged after the header was read.
@@ -128,20 +131,27 @@ struct Dump: ParsableCommand, Interruptible {
     /// Throws if entries are missing without a recorded reason. Unless only entries are dumped, it also throws if
     /// entries have left the queue other than by acknowledgement: `load` restores the counters that were read with the
     /// header, and those would be wrong.
-    private func explain(
-        _ positions: ClosedRange<UInt64>,
-        _ region: RegionID,
-        _ row: RegionRow,
-        _ queue: QueueReader
+    private func acknowledgedRanges(
+        in positions: ClosedRange<UInt64>,
+        region: RegionID,
+        row: RegionRow,
+        queue: QueueReader
     ) throws -> [ClosedRange<UInt64>] {
         let gaps = try queue.gaps(at: positions)
         let missing = gaps.missing(in: positions)
-        guard missing.isEmpty else { throw Failure.missing(region, missing, argument.store, " The dump ends here.") }
-        let left = gaps.behindHead(in: positions)
-        if !entriesOnly, let otherwise = Self.otherwise(row, gaps.row) {
+        guard missing.isEmpty else {
+            throw Failure.missingEntries(
+                region: region,
+                ranges: missing,
+                store: argument.store,
+                suffix: " The dump ends here."
+            )
+        }
+        let acknowledged = gaps.behindHead(in: positions)
+        if !entriesOnly, let cause = Self.removalCause(before: row, now: gaps.row) {
             throw Failure(
                 .inUse,
-                "Region \(region): \(otherwise) during the dump, before they were read. The dump ends here, because "
+                "Region \(region): \(cause) during the dump, before they were read. The dump ends here, because "
                     + "its counters would be wrong. Run it again; or stop the writer and use --consistent; or dump a "
                     + "copy made by 'holdfast backup'.",
                 next: "holdfast backup --help",
@@ -149,14 +159,14 @@ struct Dump: ParsableCommand, Interruptible {
             )
         }
         // One range also covers the recorded gaps between these positions, which would split it without bound.
-        guard let first = left.first, let last = left.last else { return [] }
+        guard let first = acknowledged.first, let last = acknowledged.last else { return [] }
         return [first.lowerBound...last.upperBound]
     }
 
     /// Compares a region's counters at two times, and says how entries left its queue other than by acknowledgement.
     ///
     /// Returns nil if none did.
-    private static func otherwise(_ before: RegionRow, _ now: RegionRow?) -> String? {
+    private static func removalCause(before: RegionRow, now: RegionRow?) -> String? {
         guard let now = now?.counters else { return "the region was removed" }
         let before = before.counters
         if now.drained != before.drained { return "entries were drained" }
@@ -182,28 +192,28 @@ struct DumpPrinter {
 
     init(entriesOnly: Bool) { self.entriesOnly = entriesOnly }
 
-    mutating func entry(_ json: JSON) throws {
+    mutating func printEntry(_ json: JSON) throws {
         entries += 1
         try print(json)
     }
 
     /// Prints the header or a table row, unless `--entries-only` is given.
-    mutating func structure(_ json: JSON) throws {
+    mutating func printMetadata(_ json: JSON) throws {
         if !entriesOnly { try print(json) }
     }
 
     private mutating func print(_ json: JSON) throws {
         let text = json.text
-        digest.take(text)
+        digest.update(with: text)
         try output.line(.written(text))
     }
 
-    mutating func end(_ gone: [JSON]) throws {
+    mutating func printTrailer(acknowledged: [JSON]) throws {
         if !entriesOnly {
             try output.line(
                 JSON.object([
                     ("trailer", "holdfast".json), ("entries", entries.json), ("digest", digest.text.json),
-                    ("acknowledgedMeanwhile", gone.json),
+                    ("acknowledgedMeanwhile", acknowledged.json),
                 ])
             )
         }
@@ -217,7 +227,7 @@ struct DumpPrinter {
 struct LineDigest {
     private var digest = Hash128.zero
 
-    mutating func take(_ line: [UInt8]) {
+    mutating func update(with line: [UInt8]) {
         var bytes: [UInt8] = []
         bytes.reserveCapacity(line.count + 16)
         bytes.append(bigEndian: digest.high)

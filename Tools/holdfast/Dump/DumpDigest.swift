@@ -9,7 +9,7 @@ struct DumpDigest {
     /// The digest of the lines as read; it matches even if the release that wrote them escaped text differently.
     private var verbatim = LineDigest()
     /// The digest of the normalised lines; nil until normalising changes a line, because it equals `verbatim` so far.
-    private var restored: LineDigest?
+    private var normalised: LineDigest?
     /// Whether the header was already in the form that `dump` prints; nil until it has been read.
     private var keepsLayout: Bool?
 
@@ -27,27 +27,27 @@ struct DumpDigest {
         )
     )
 
-    mutating func take(_ object: InputObject) {
+    mutating func update(with object: InputObject) {
         let text = Array(object.text)
         // Fast path: a program that preserved the header's layout can have changed only strings with escapes or
         // non-ASCII characters. Most lines of an unchanged dump therefore need not be parsed a second time.
         let isPlain = keepsLayout == true && object.isAlone && !text.contains { $0 >= 0x7F || $0 == UInt8(ascii: "\\") }
-        let printed = isPlain ? text : DumpReader.parse(object).map { Self.printedForm($0).text } ?? text
+        let printed = isPlain ? text : DumpReader.parse(object).map { Self.canonicalForm($0).text } ?? text
         if keepsLayout == nil { keepsLayout = printed == text }
-        if restored == nil, printed != text { restored = verbatim }
-        verbatim.take(text)
-        restored?.take(printed)
+        if normalised == nil, printed != text { normalised = verbatim }
+        verbatim.update(with: text)
+        normalised?.update(with: printed)
     }
 
     /// Whether the lines so far have the digest `expected`.
-    func matches(_ expected: String?) -> Bool { expected == verbatim.text || expected == (restored ?? verbatim).text }
+    func matches(_ expected: String?) -> Bool { expected == verbatim.text || expected == (normalised ?? verbatim).text }
 
-    private static func printedForm(_ json: JSON) -> JSON {
+    private static func canonicalForm(_ json: JSON) -> JSON {
         switch json {
         case .object(let members):
             let sorted = members.sorted { ranks[$0.0] ?? .max < ranks[$1.0] ?? .max }
-            return .object(sorted.map { ($0, printedForm($1)) })
-        case .array(let values): return .array(values.map(printedForm))
+            return .object(sorted.map { ($0, canonicalForm($1)) })
+        case .array(let values): return .array(values.map(canonicalForm))
         case .double: return json.signedValue.map(JSON.integer) ?? json
         default: return json
         }

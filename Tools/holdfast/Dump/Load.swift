@@ -50,24 +50,24 @@ struct Load: ParsableCommand, Interruptible {
         while let object = try objects.next() {
             line = object.line
             if let fault = object.fault { throw malformed(line, fault) }
-            if try loader?.takeEntry(object, &last) == true {
-                digest.take(object)
+            if try loader?.loadEntry(object, &last) == true {
+                digest.update(with: object)
                 continue
             }
             guard let members = DumpReader.parse(object)?.members else {
                 // If this is the last line, the dump was truncated in the middle of it.
-                if loader != nil, try objects.next() == nil { throw cut(line) }
+                if loader != nil, try objects.next() == nil { throw truncatedError(line) }
                 throw malformed(line, InputHint.fault(object)?.reason ?? "it is not a JSON object")
             }
             if members["trailer"] != nil {
                 guard let loader else { break }
-                try checkEnd(&objects)
-                return try finish(loader, members, digest, line)
+                try checkNothingFollows(&objects)
+                return try finish(loader, trailer: members, digest: digest, line: line)
             }
-            digest.take(object)
+            digest.update(with: object)
             do {
                 if let loader {
-                    try loader.take(members, object)
+                    try loader.loadObject(members, object)
                 } else {
                     loader = try StoreLoader(store, regions: try DumpHeader.regions(in: members))
                 }
@@ -78,16 +78,17 @@ struct Load: ParsableCommand, Interruptible {
         guard loader != nil else {
             throw Failure(.damaged, "The dump is empty, or has no header. No store was created.")
         }
-        throw cut(line)
+        throw truncatedError(line)
     }
 
     /// Throws if anything follows the trailer, such as another dump.
-    private func checkEnd(_ objects: inout DumpReader) throws {
+    private func checkNothingFollows(_ objects: inout DumpReader) throws {
         guard let object = try objects.next() else { return }
         throw malformed(object.line, "it follows the trailer, which must be the last line; load one dump at a time")
     }
 
-    private func finish(_ loader: StoreLoader, _ members: [String: JSON], _ digest: DumpDigest, _ line: UInt64) throws {
+    private func finish(_ loader: StoreLoader, trailer members: [String: JSON], digest: DumpDigest, line: UInt64) throws
+    {
         guard digest.matches(members["digest"]?.stringValue), members["entries"]?.unsignedValue == loader.entries
         else {
             throw malformed(
@@ -104,7 +105,7 @@ struct Load: ParsableCommand, Interruptible {
             else { throw malformed(line, "a range in \"acknowledgedMeanwhile\" is malformed") }
             left.append((region, last))
         }
-        let identity = try loader.finish(store, leftMeanwhile: left)
+        let identity = try loader.finish(store, acknowledgedMeanwhile: left)
         try printResult(identity, entries: loader.entries)
     }
 
@@ -138,7 +139,7 @@ struct Load: ParsableCommand, Interruptible {
         )
     }
 
-    private func cut(_ line: UInt64) -> Failure {
+    private func truncatedError(_ line: UInt64) -> Failure {
         Failure(
             .damaged,
             "The dump is truncated: it ends at line \(line), without a trailer. No store was created; load "
@@ -152,7 +153,7 @@ extension StoreLoader {
     /// Fast path: loads `object` if it is a valid entry on a line of its own, and returns false otherwise.
     ///
     /// `last`: The region and origin of the previous entry. These names usually repeat, and then need no validation.
-    fileprivate func takeEntry(
+    fileprivate func loadEntry(
         _ object: InputObject,
         _ last: inout (region: RegionID, origin: RegionID)?
     ) throws -> Bool {
@@ -164,7 +165,7 @@ extension StoreLoader {
         return true
     }
 
-    fileprivate func take(_ members: [String: JSON], _ object: InputObject) throws {
+    fileprivate func loadObject(_ members: [String: JSON], _ object: InputObject) throws {
         if let name = members["table"]?.stringValue {
             guard let table = Table(name: name), let key = members["keyBase64"]?.base64,
                 let value = members["valueBase64"]?.base64
@@ -173,7 +174,7 @@ extension StoreLoader {
         }
         if case .array(let list)? = members["anchors"], let region = members["region"]?.region {
             for (position, chain) in try DumpHeader.anchors(in: list, of: region) {
-                begin(region, at: position, chain: chain)
+                setAnchor(for: region, at: position, chain: chain)
             }
             return
         }

@@ -55,13 +55,13 @@ struct Diff: ParsableCommand {
         var (sums, waiting, ranges) = (DiffSummary(), [[Field]](), 0)
         func list(_ row: [Field]) throws { if format == .table { waiting.append(row) } else { try printer.row(row) } }
         for region in regions {
-            try StoreDiff.compare(region, here.reader, there.reader) { item in
+            try StoreDiff.compare(region, in: here.reader, and: there.reader) { item in
                 sums.add(item, of: region)
                 ranges += 1
                 if ranges <= most { try list(fields(region, item)) }
             }
         }
-        for state in try StoreDiff.state(here.reader, there.reader) where isWanted(state.region) {
+        for state in try StoreDiff.compareState(here.reader, there.reader) where isWanted(state.region) {
             sums.add(state)
             if !summary, format != .table { try list(fields(state.region, differing: state.names)) }
         }

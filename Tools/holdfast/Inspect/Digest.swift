@@ -28,7 +28,10 @@ struct Digest: ParsableCommand {
     @OptionGroup var format: FormatOption
 
     func run() throws {
-        let store = try ClosedStore(argument.store, otherwise: ", or compare the output of 'holdfast queues' instead.")
+        let store = try ClosedStore(
+            argument.store,
+            alternative: ", or compare the output of 'holdfast queues' instead."
+        )
         try store.checkIsWhole()
         let digest = try store.reader.withSnapshot { (view) throws(HoldfastError) in try StoreDigest(view) }
         guard let region else {

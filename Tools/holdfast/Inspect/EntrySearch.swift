@@ -10,7 +10,7 @@ struct EntrySearch {
 
     func entry(at position: UInt64) throws -> QueueEntry {
         let queue = try QueueScan(reader, store).queue(of: region)
-        if position >= queue.end, let failure = queue.failureBeyond(store) { throw failure }
+        if position >= queue.end, let failure = queue.blockBeyondTailError(store) { throw failure }
         if position >= queue.head, position < queue.end, let entry = try read(position, queue) { return entry }
         let subject = "Position \(position) of region '\(region)'"
         let held = queue.head == queue.end ? "nothing" : "positions \(queue.head) to \(queue.end - 1)"
@@ -27,7 +27,7 @@ struct EntrySearch {
     private func read(_ position: UInt64, _ queue: QueueReader) throws -> QueueEntry? {
         var entry: QueueEntry?
         var damage: String?
-        try queue.forward(position...position) { block in
+        try queue.scanForward(position...position) { block in
             switch block {
             case .entries(let entries): entry = entries.first { $0.position == position } ?? entry
             case .damaged(let first, let reason): damage = "the block at position \(first): \(reason)"
@@ -42,7 +42,12 @@ struct EntrySearch {
             throw Failure.damaged(store, "Position \(position) of region '\(region)' cannot be read: \(damage).")
         }
         guard !gaps.missing(in: position...position).isEmpty else { return nil }
-        throw Failure.missing(region, [position...position], store, " No reason is recorded.")
+        throw Failure.missingEntries(
+            region: region,
+            ranges: [position...position],
+            store: store,
+            suffix: " No reason is recorded."
+        )
     }
 
     func entry(origin: RegionID, incarnation: UInt64?, sequence: UInt64) throws -> QueueEntry {

@@ -57,10 +57,12 @@ final class QueueReader {
     }
 
     /// The error for a block after the end of the queue; nil if there is no such block.
-    func failureBeyond(_ store: String) -> Failure? { beyond.map { .beyond(region, end: end, block: $0, store) } }
+    func blockBeyondTailError(_ store: String) -> Failure? {
+        beyond.map { .blockBeyondTail(region, end: end, block: $0, store) }
+    }
 
     /// Calls `body` with the blocks and the gaps of `range` in ascending order, until `body` returns false.
-    func forward(_ range: ClosedRange<UInt64>, _ body: (Block) throws -> Bool) throws {
+    func scanForward(_ range: ClosedRange<UInt64>, _ body: (Block) throws -> Bool) throws {
         var key = Self.earliestKey(of: range.lowerBound)
         // The next expected position; nil after a damaged block, because its end is unknown.
         var next: UInt64? = range.lowerBound
@@ -95,8 +97,8 @@ final class QueueReader {
         if let next, next <= range.upperBound { _ = try body(.gap(next...range.upperBound)) }
     }
 
-    /// Like ``forward(_:_:)``, but from the last block to the first.
-    func backward(_ range: ClosedRange<UInt64>, _ body: (Block) throws -> Bool) throws {
+    /// Like ``scanForward(_:_:)``, but from the last block to the first.
+    func scanBackward(_ range: ClosedRange<UInt64>, _ body: (Block) throws -> Bool) throws {
         let lowest = Self.earliestKey(of: range.lowerBound)
         var (end, width) = (range.upperBound, Self.initialScanWidth)
         // The positions from here on have been passed to `body`.
@@ -106,11 +108,11 @@ final class QueueReader {
             let positions = try keys(from: start, through: end)
             var left = positions[...]
             while !left.isEmpty {
-                for (position, stored) in try takeLast(of: &left).reversed() {
+                for (position, stored) in try readLastBlocks(of: &left).reversed() {
                     let block = read(position, stored, before: visited)
                     if case .entries(let entries) = block {
                         let behind = max(range.lowerBound, (entries.isEmpty ? position : entries.lastPosition) + 1)
-                        if behind < visited, try !backward(overGap: behind...(visited - 1), body) { return }
+                        if behind < visited, try !scanBackward(overGap: behind...(visited - 1), body) { return }
                     }
                     // Record only where the block starts, because the last position of a damaged block is unknown.
                     visited = min(visited, max(range.lowerBound, position))
@@ -122,16 +124,16 @@ final class QueueReader {
             // If this window of positions had no block, double the next one, because a gap can be very long.
             if positions.isEmpty { width = width.multipliedReportingOverflow(by: 2).overflow ? width : width * 2 }
         }
-        if visited > range.lowerBound { _ = try backward(overGap: range.lowerBound...(visited - 1), body) }
+        if visited > range.lowerBound { _ = try scanBackward(overGap: range.lowerBound...(visited - 1), body) }
     }
 
     /// Handles the positions for which a backward scan has found no block, and returns the last result of `body`.
     ///
     /// A removal may have split a block since the scan listed the keys, so unexplained positions are read again.
-    private func backward(overGap gap: ClosedRange<UInt64>, _ body: (Block) throws -> Bool) throws -> Bool {
+    private func scanBackward(overGap gap: ClosedRange<UInt64>, _ body: (Block) throws -> Bool) throws -> Bool {
         guard try !gaps(at: gap).missing(in: gap).isEmpty else { return try body(.gap(gap)) }
         var (blocks, hasEntries) = ([Block](), false)
-        try forward(gap) { block in
+        try scanForward(gap) { block in
             if case .entries = block { hasEntries = true }
             blocks.append(block)
             return true
@@ -143,7 +145,7 @@ final class QueueReader {
     ///
     /// It reads many small blocks in one transaction, because each snapshot of a store that is in use also reads the
     /// journal. Blocks that have left the queue since their positions were read are omitted.
-    private func takeLast(
+    private func readLastBlocks(
         of positions: inout ArraySlice<UInt64>
     ) throws(HoldfastError) -> [Found] {
         var count = min(positions.count, 512)
@@ -240,7 +242,8 @@ final class QueueReader {
 
 extension Failure {
     /// The error for missing entries that were neither taken out of the queue nor recorded as lost.
-    static func missing(_ region: RegionID, _ ranges: [ClosedRange<UInt64>], _ store: String, _ end: String) -> Failure
+    static func missingEntries(region: RegionID, ranges: [ClosedRange<UInt64>], store: String, suffix end: String)
+        -> Failure
     {
         let named = ranges.prefix(5).map { "\($0.lowerBound) to \($0.upperBound)" }.joined(separator: ", ")
         let more = ranges.count > 5 ? " and \(ranges.count - 5) more ranges" : ""
@@ -252,7 +255,7 @@ extension Failure {
     }
 
     /// The error for a block at a position that, according to the region's row, has not been assigned yet.
-    static func beyond(_ region: RegionID, end: UInt64, block: UInt64, _ store: String) -> Failure {
+    static func blockBeyondTail(_ region: RegionID, end: UInt64, block: UInt64, _ store: String) -> Failure {
         damaged(
             store,
             "Region \(region): a block is stored at position \(block), but the region's row says that the queue ends "

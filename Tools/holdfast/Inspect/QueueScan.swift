@@ -80,7 +80,7 @@ struct QueueScan {
         reports: Bool,
         _ body: (QueueEntries, ClosedRange<UInt64>) throws -> Bool
     ) throws {
-        damage.beyond = damage.beyond ?? queue.failureBeyond(store)
+        damage.beyond = damage.beyond ?? queue.blockBeyondTailError(store)
         guard let range = selection.range(from: queue.head, through: queue.end - 1) else { return }
         var done: UInt64 = 0
         func read(_ block: QueueReader.Block) throws -> Bool {
@@ -95,7 +95,7 @@ struct QueueScan {
             }
             return true
         }
-        if reversed { try queue.backward(range, read) } else { try queue.forward(range, read) }
+        if reversed { try queue.scanBackward(range, read) } else { try queue.scanForward(range, read) }
     }
 
     /// Throws if the scan found damage; `result` says what was done with the other entries, such as "listed".

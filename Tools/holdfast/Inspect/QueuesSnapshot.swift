@@ -64,7 +64,7 @@ extension QueuesSnapshot {
     func damage(_ store: String) -> Failure? {
         for queue in queues {
             guard let block = beyond[queue.region] else { continue }
-            return .beyond(queue.region, end: queue.nextPosition, block: block, store)
+            return .blockBeyondTail(queue.region, end: queue.nextPosition, block: block, store)
         }
         return nil
     }

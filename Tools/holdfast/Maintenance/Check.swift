@@ -31,7 +31,8 @@ struct Check: ParsableCommand {
     func run() throws {
         if level == .quick { argument.path.waitForReplica() }
         let lock =
-            level == .quick ? nil : try ClosedStore.lock(argument.store, otherwise: ", or check it with --level quick.")
+            level == .quick
+            ? nil : try ClosedStore.lock(argument.store, alternative: ", or check it with --level quick.")
         defer { withExtendedLifetime(lock) {} }
         let snapshot = try PlugSnapshot.open(argument.store)
         var report = try snapshot?.check(level) ?? StoreCheck.run(argument.store, level: level)

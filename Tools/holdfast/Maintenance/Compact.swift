@@ -67,7 +67,7 @@ struct Compact: ParsableCommand, Interruptible {
         rewriting.trainsDictionary = trainDictionary
         let report =
             if let to { try StoreCompact.copy(from: argument.store, to: to, rewriting) } else {
-                try argument.withClosed { try StoreCompact.inPlace(argument.store, rewriting) }
+                try argument.retryingWhileInUse { try StoreCompact.inPlace(argument.store, rewriting) }
             }
         func text(_ before: UInt64, _ after: UInt64) -> String { "\(bytesText(before)) -> \(bytesText(after))" }
         var fields = [
@@ -79,7 +79,7 @@ struct Compact: ParsableCommand, Interruptible {
             Field(json: "storedBefore", report.storedBefore), Field(json: "storedAfter", report.storedAfter),
             Field(text: "block data", text(report.storedBefore, report.storedAfter)),
         ]
-        if let to { fields += copyFields(to, backedUp: report.backedUp) }
+        if let to { fields += replacementFields(to, backedUp: report.backedUp) }
         if trainDictionary || report.dictionary != nil {
             let trained = report.dictionary.map { "number \($0), \(report.dictionaryBytes) B" }
             let none = "none: the queued entries are too few or too different for one"
@@ -92,7 +92,7 @@ struct Compact: ParsableCommand, Interruptible {
     }
 
     /// Says whether the copy can replace the original.
-    private func copyFields(_ copy: String, backedUp: Timestamp?) -> [Field] {
+    private func replacementFields(_ copy: String, backedUp: Timestamp?) -> [Field] {
         guard let backedUp else {
             let text = "the same as the original: \(copy) replaces it, so do not write to \(argument.store) any more"
             return [Field("takesPlaceOf", argument.store, as: "identity", text)]
@@ -108,7 +108,7 @@ struct Compact: ParsableCommand, Interruptible {
     private func printPlan() throws {
         let reader = try StoreReader.open(argument.store)
         try reader.checkNoBackup()
-        let (entries, size) = (try reader.entries(), try reader.size())
+        let (entries, size) = (try reader.entryCount(), try reader.size())
         let free = try FileSystem.freeBytes(at: argument.store)
         let user = try DirectoryLock.user(of: argument.store)
         let more = (level.map { " --level \($0)" } ?? "") + (trainDictionary ? " --train-dictionary" : "")

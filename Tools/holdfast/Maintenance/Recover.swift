@@ -50,7 +50,7 @@ struct Recover: ParsableCommand, Interruptible {
 
     func run() throws {
         try checkNewDirectory(to)
-        let lock = try ClosedStore.lock(argument.store, otherwise: ": a store that can be opened needs no recovery.")
+        let lock = try ClosedStore.lock(argument.store, alternative: ": a store that can be opened needs no recovery.")
         defer { withExtendedLifetime(lock) {} }
         let report = try StoreRecover.run(
             argument.store,

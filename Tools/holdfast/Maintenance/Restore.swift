@@ -135,7 +135,7 @@ struct Restore: ParsableCommand, Interruptible {
 
     private func printPlan(_ reader: StoreReader, _ review: RestoreReview) throws {
         let superblock = try reader.superblock()
-        let (entries, size) = (try reader.entries(), try reader.size())
+        let (entries, size) = (try reader.entryCount(), try reader.size())
         try format.forObject.printPlan(
             "write a new store with the backup's \(counted(entries, "entry", "entries")), under a new identity, "
                 + "and verify it",

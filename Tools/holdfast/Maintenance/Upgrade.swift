@@ -23,7 +23,7 @@ struct Upgrade: ParsableCommand {
     @OptionGroup var format: FormatOption
 
     func run() throws {
-        let closed = try ClosedStore(argument.store, otherwise: ", or see the store's format with 'holdfast info'.")
+        let closed = try ClosedStore(argument.store, alternative: ", or see the store's format with 'holdfast info'.")
         try closed.reader.checkNoBackup()
         let superblock = try closed.reader.superblock()
         let (version, newest) = (UInt64(superblock.version), UInt64(Superblock.currentVersion))

@@ -11,8 +11,8 @@ extension Checker {
     ///
     /// The quick level skips the tables that can be large.
     mutating func checkRules(_ view: borrowing StoreView, _ rows: [(RegionID, RegionRow)]) throws(HoldfastError) {
-        checkNumbers(view, rows)
-        try checkMembers(view, rows.map(\.0))
+        checkQueueNumbers(view, rows)
+        try checkControllerRegions(view, rows.map(\.0))
         var tables: [Table] = [.superblock, .regions, .lost, .controller]
         if level != .quick { tables += [.history] + rows.map { .dead($0.1.number) } }
         if level != .quick, isLiveReplica(view.superblock) { tables.append(.raft) }
@@ -25,53 +25,64 @@ extension Checker {
                 }
             } refuse: { key, error in
                 let region = table == .regions ? RegionID(utf8: key) : nil
-                note("row", table, "A row of '\(table.name)': \(error)", region: region)
+                addFinding("row", table, "A row of '\(table.name)': \(error)", region: region)
             }
         }
         guard level != .quick else { return }
-        try checkCopies(view)
-        try checkLog(view)
+        try checkDictionaryCopies(view)
+        try checkClientSessions(view)
     }
 
     /// Checks that each queue's number is unique and below the next free queue number, and that no table is missing.
-    private mutating func checkNumbers(_ view: borrowing StoreView, _ rows: [(RegionID, RegionRow)]) {
+    private mutating func checkQueueNumbers(_ view: borrowing StoreView, _ rows: [(RegionID, RegionRow)]) {
         let next = view.superblock.nextQueue
         var owners: [UInt32: RegionID] = [:]
         for (region, row) in rows {
             if let other = owners.updateValue(region, forKey: row.number) {
-                note("number", .regions, "The regions '\(other)' and '\(region)' have the same queue.", region: region)
+                addFinding(
+                    "number",
+                    .regions,
+                    "The regions '\(other)' and '\(region)' have the same queue.",
+                    region: region
+                )
             }
             if row.number >= next {
                 let message = "Region '\(region)' has queue \(row.number), but the next free number is \(next)."
-                note("number", .superblock, message, region: region)
+                addFinding("number", .superblock, message, region: region)
             }
         }
         for case .queue(let number) in view.tables where number == 0 || number >= next && owners[number] == nil {
-            note("number", .queue(number), "A table exists for queue \(number), but the next free number is \(next).")
+            addFinding(
+                "number",
+                .queue(number),
+                "A table exists for queue \(number), but the next free number is \(next)."
+            )
         }
         let fixed: [Table] = [.regions, .lost, .controller, .history, .dictionaries, .raft]
         for table in fixed + rows.map({ .seen($0.1.number) }) where !view.has(table) {
-            note("table", table, "The table '\(table.name)' is missing.")
+            addFinding("table", table, "The table '\(table.name)' is missing.")
         }
         let id = view.superblock.store
         if view.superblock.mode == .local, id.high >> 12 & 0xF != 4 || id.low >> 62 != 2 {
-            note("store", .superblock, "The store's identity \(id) is not a UUID of version 4.")
+            addFinding("store", .superblock, "The store's identity \(id) is not a UUID of version 4.")
         }
         do throws(HoldfastError) {
             try QueueLimits.checkShares(Dictionary(rows.map { ($0.0, $0.1.limits) }) { first, _ in first })
         } catch {
-            note("limits", .regions, error.message)
+            addFinding("limits", .regions, error.message)
         }
     }
 
     /// Checks that the controller has rows only for regions of the store.
-    private mutating func checkMembers(_ view: borrowing StoreView, _ regions: [RegionID]) throws(HoldfastError) {
+    private mutating func checkControllerRegions(_ view: borrowing StoreView, _ regions: [RegionID])
+        throws(HoldfastError)
+    {
         let known = Set(regions)
         try view.scanKeys(.controller) { (key) throws(HoldfastError) in
             guard key.first != UInt8(ascii: "m"), let region = RegionID(utf8: Array(key.dropFirst())),
                 !known.contains(region)
             else { return true }
-            note(
+            addFinding(
                 "controller",
                 .controller,
                 "The controller has a row for region '\(region)', which the store does not have."
@@ -81,12 +92,12 @@ extension Checker {
     }
 
     /// Checks that both copies of each dictionary are equal.
-    private mutating func checkCopies(_ view: borrowing StoreView) throws(HoldfastError) {
+    private mutating func checkDictionaryCopies(_ view: borrowing StoreView) throws(HoldfastError) {
         var known: (number: UInt32, bytes: [UInt8])?
         try view.scan(.dictionaries) { (key, value) throws(HoldfastError) in
             guard let (number, _, bytes) = try? DictionaryRow.read(key, value) else { return true }
             if let known, known.number == number, known.bytes != bytes {
-                note("dictionary", .dictionaries, "The copies of dictionary \(number) differ.")
+                addFinding("dictionary", .dictionaries, "The copies of dictionary \(number) differ.")
             }
             known = (number, bytes)
             return true
@@ -101,13 +112,13 @@ extension Checker {
             guard codec.knows(dictionary: number) else { throw FormatError("zstd does not accept it") }
             copies[number, default: 0] += 1
         } refuse: { _, error in
-            note("row", .dictionaries, "A copy of a dictionary: \(error)")
+            addFinding("row", .dictionaries, "A copy of a dictionary: \(error)")
         }
         for (number, count) in copies.sorted(by: { $0.key < $1.key }) where count < Int(DictionaryRow.copies) {
             let message =
                 "One copy of dictionary \(number) is missing or damaged. The other one is undamaged, and is used."
             let action = "Run 'holdfast compact', which writes both copies again."
-            note("dictionary", .dictionaries, message, severity: .warning, action: action)
+            addFinding("dictionary", .dictionaries, message, severity: .warning, action: action)
         }
     }
 
@@ -115,21 +126,25 @@ extension Checker {
     ///
     /// The history and the dead letters are checked here only at the quick level, because the other levels read them in
     /// full.
-    mutating func checkAgreement(_ view: borrowing StoreView, _ rows: [(RegionID, RegionRow)]) throws(HoldfastError) {
+    mutating func checkCrossReferences(_ view: borrowing StoreView, _ rows: [(RegionID, RegionRow)])
+        throws(HoldfastError)
+    {
         do throws(HoldfastError) {
             try view.verifyRegions(rows.map(\.0))
         } catch {
-            try note(error, "regions", .regions)
+            try addDamage(error, code: "regions", table: .regions)
         }
         guard level == .quick else { return }
-        do throws(HoldfastError) { try view.verifyHistory() } catch { try note(error, "history", .history) }
+        do throws(HoldfastError) { try view.verifyHistory() } catch {
+            try addDamage(error, code: "history", table: .history)
+        }
         for (region, row) in rows {
             do throws(HoldfastError) {
                 try view.verifyDeadLetters(region, row)
                 // A complete scan verifies the number of keys against LMDB's count for the table.
                 try view.scanKeys(.dead(row.number)) { _ in true }
             } catch {
-                try note(error, "dead", .dead(row.number), region)
+                try addDamage(error, code: "dead", table: .dead(row.number), region: region)
             }
         }
     }
@@ -147,11 +162,11 @@ extension Checker {
     }
 
     /// Checks that a replica's client sessions are consistent with the last applied log entry.
-    private mutating func checkLog(_ view: borrowing StoreView) throws(HoldfastError) {
+    private mutating func checkClientSessions(_ view: borrowing StoreView) throws(HoldfastError) {
         if view.superblock.mode == .local {
             let count = try view.count(.raft)
             if count > 0 {
-                note(
+                addFinding(
                     "raft",
                     .raft,
                     "The store is not a replica, but has \(count) rows of a replicated log."
@@ -162,9 +177,9 @@ extension Checker {
         var found = LogRows()
         try view.scan(.raft) { (key, value) throws(HoldfastError) in
             // Rows that cannot be read are reported elsewhere.
-            if let fields = try? Row.open(value, key: key, in: .raft) { try? found.take(key, fields) }
+            if let fields = try? Row.open(value, key: key, in: .raft) { try? found.addRow(key, fields) }
             return true
         }
-        for contradiction in found.contradictions { note("raft", .raft, contradiction) }
+        for contradiction in found.contradictions { addFinding("raft", .raft, contradiction) }
     }
 }

@@ -16,29 +16,34 @@ extension Checker {
             if let range = try SeenRow.range(key, value, in: table) {
                 let floor = floors[range.origin]
                 if let floor, SeenRanges.Number(incarnation: range.incarnation, sequence: range.first) <= floor {
-                    note("seen", table, "A range of '\(range.origin)' starts below its floor.", region: region)
+                    addFinding("seen", table, "A range of '\(range.origin)' starts below its floor.", region: region)
                 }
                 if let previous, previous.origin == range.origin, previous.incarnation == range.incarnation,
                     range.first <= previous.last || range.first == previous.last + 1
                 {
-                    note("seen", table, "Two ranges of '\(range.origin)' touch at \(range.first).", region: region)
+                    addFinding(
+                        "seen",
+                        table,
+                        "Two ranges of '\(range.origin)' touch at \(range.first).",
+                        region: region
+                    )
                 }
                 previous = range
                 kept[range.origin, default: (0, [])].ranges += 1
                 kept[range.origin]?.incarnations.insert(range.incarnation)
                 seen[range.origin, default: SeenRanges(floor: floor)]
                     .load(incarnation: range.incarnation, first: range.first, last: range.last)
-            } else if let (origin, floor) = try SeenRow.floor(key, value, in: table) {
+            } else if let (origin, floor) = try SeenRow.decodeFloor(key, value, in: table) {
                 floors[origin] = floor
             }
         } refuse: { _, error in
-            note("row", table, "A row of received identities of region '\(region)': \(error)", region: region)
+            addFinding("row", table, "A row of received identities of region '\(region)': \(error)", region: region)
         }
         for (origin, kept) in kept.sorted(by: { $0.key < $1.key })
         where kept.ranges > StoreLimits.seenRangesMax || kept.incarnations.count > StoreLimits.seenIncarnationsMax {
             let what = "\(kept.ranges) ranges of \(kept.incarnations.count) incarnations of '\(origin)' are kept"
             let most = "\(StoreLimits.seenRangesMax) and \(StoreLimits.seenIncarnationsMax)"
-            note("seen", table, "\(what); the maximum is \(most).", region: region)
+            addFinding("seen", table, "\(what); the maximum is \(most).", region: region)
         }
         // Warn if the table has fewer identities than the queue has accepted, unless it has a floor, which means that
         // old identities were deliberately evicted. This is not an error, because a recovery that could not salvage the
@@ -52,7 +57,7 @@ extension Checker {
             let action =
                 "No queued entry is missing. Do not append earlier writes again, or let the receiver detect the "
                 + "duplicates: its store has the identities that it has applied."
-            note("seen", table, message, region: region, severity: .warning, action: action)
+            addFinding("seen", table, message, region: region, severity: .warning, action: action)
         }
         return seen.merging(floors.mapValues { SeenRanges(floor: $0) }) { ranges, _ in ranges }
     }
@@ -64,13 +69,13 @@ extension Checker {
                 let message =
                     "Sequence \(twice.sequence) of '\(origin)', incarnation \(twice.incarnation), is queued twice for "
                     + "'\(region)'."
-                note("seen", .queue(row.number), message, region: region)
+                addFinding("seen", .queue(row.number), message, region: region)
             }
             if let unknown = found.unrecorded {
                 let message =
                     "Sequence \(unknown.sequence) of '\(origin)', incarnation \(unknown.incarnation), is queued for "
                     + "'\(region)', but its identity is not recorded, so it could be queued twice."
-                note("seen", .seen(row.number), message, region: region)
+                addFinding("seen", .seen(row.number), message, region: region)
             }
         }
     }

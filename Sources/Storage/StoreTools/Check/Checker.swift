@@ -17,7 +17,7 @@ struct Checker {
         var ranges: [QueueWalk.LostRange] = []
     }
 
-    mutating func note(
+    mutating func addFinding(
         _ code: String,
         _ table: Table,
         _ message: String,
@@ -42,14 +42,14 @@ struct Checker {
     }
 
     /// Records a `damaged` error as a finding, and rethrows any other error, which aborts the check.
-    mutating func note(
+    mutating func addDamage(
         _ error: HoldfastError,
-        _ code: String,
-        _ table: Table,
-        _ region: RegionID? = nil
+        code: String,
+        table: Table,
+        region: RegionID? = nil
     ) throws(HoldfastError) {
         guard error.code == .damaged else { throw error }
-        note(code, table, error.message, region: error.region ?? region)
+        addFinding(code, table, error.message, region: error.region ?? region)
     }
 
     mutating func check(_ view: borrowing StoreView) throws(HoldfastError) {
@@ -59,11 +59,11 @@ struct Checker {
         try checkLedger(view, rows)
         try checkController(view, rows.map(\.0))
         try checkHistory(view)
-        try checkAgreement(view, rows)
+        try checkCrossReferences(view, rows)
         for (region, row) in rows {
             checkCounters(region, row)
             try checkQueue(view, region, row)
-            if level != .quick { try checkDead(view, region, row) }
+            if level != .quick { try checkDeadLetters(view, region, row) }
         }
         if level != .quick {
             try checkDictionaries(view)
@@ -80,7 +80,7 @@ struct Checker {
             try view.verifyRowsAreNewest()
             _ = try view.totalLimits()
         } catch {
-            try note(error, "refused", .controller)
+            try addDamage(error, code: "refused", table: .controller)
         }
     }
 
@@ -90,7 +90,7 @@ struct Checker {
             rows.append(try RegionRow.read(key, value))
         } refuse: { key, error in
             let region = RegionID(utf8: key)
-            note("row", .regions, "The row of region '\(region?.rawValue ?? "?")': \(error)", region: region)
+            addFinding("row", .regions, "The row of region '\(region?.rawValue ?? "?")': \(error)", region: region)
         }
         return rows
     }
@@ -111,30 +111,30 @@ struct Checker {
             case .removed, .parked, .moved: break
             }
             ledger[place.queue, default: Departures()].ranges.append((place.first, place.last, row))
-            checkPlace(place, row.reason, queues[place.queue], view.superblock.nextQueue)
+            checkLostRange(place, reason: row.reason, queue: queues[place.queue], nextQueue: view.superblock.nextQueue)
         } refuse: { _, error in
-            note("row", .lost, "A row of the table 'lost': \(error)")
+            addFinding("row", .lost, "A row of the table 'lost': \(error)")
         }
     }
 
     /// Checks that a lost range belongs to an existing or removed queue, and covers only positions that were assigned.
-    private mutating func checkPlace(
+    private mutating func checkLostRange(
         _ place: LostKey,
-        _ reason: LostRow.Reason,
-        _ queue: (RegionID, RegionRow)?,
-        _ nextQueue: UInt32
+        reason: LostRow.Reason,
+        queue: (RegionID, RegionRow)?,
+        nextQueue: UInt32
     ) {
         let what = "The table 'lost' lists positions \(place.first) to \(place.last) of region '\(place.region)'"
         if let (region, row) = queue {
             if region != place.region {
-                note("lost", .lost, "\(what) in queue \(place.queue), which belongs to '\(region)'.")
+                addFinding("lost", .lost, "\(what) in queue \(place.queue), which belongs to '\(region)'.")
             } else if place.last >= row.nextPosition {
-                note("lost", .lost, "\(what), but its last position is \(row.nextPosition - 1).", region: region)
+                addFinding("lost", .lost, "\(what), but its last position is \(row.nextPosition - 1).", region: region)
             } else if reason == .removed {
-                note("lost", .lost, "\(what) as removed with the region, but the region exists.", region: region)
+                addFinding("lost", .lost, "\(what) as removed with the region, but the region exists.", region: region)
             }
         } else if place.queue >= nextQueue {
-            note("lost", .lost, "\(what) in queue \(place.queue), but the next free number is \(nextQueue).")
+            addFinding("lost", .lost, "\(what) in queue \(place.queue), but the next free number is \(nextQueue).")
         }
     }
 
@@ -150,7 +150,7 @@ struct Checker {
                     + "replay has stopped."
                 let action =
                     "Set them again: 'holdfast region replay STORE --region \(region)' with at least one setting."
-                note("settings", .controller, message, region: region, action: action)
+                addFinding("settings", .controller, message, region: region, action: action)
             }
             return true
         }
@@ -160,11 +160,11 @@ struct Checker {
             do throws(FailoverError) {
                 _ = try FailoverMachine(restoring: snapshot)
             } catch {
-                note("controller", .controller, error.message)
+                addFinding("controller", .controller, error.message)
             }
         } catch {
             guard error.code == .damaged else { throw error }
-            note("controller", .controller, error.message)
+            addFinding("controller", .controller, error.message)
         }
     }
 
@@ -175,17 +175,17 @@ struct Checker {
         try view.read(.history) { (key, value) throws(FormatError) in
             let (number, _) = try EventRow.read(key, value)
             if let next, next != number {
-                note("history", .history, "Events \(next) to \(number - 1) are missing.")
+                addFinding("history", .history, "Events \(next) to \(number - 1) are missing.")
             }
             next = number &+ 1
         } refuse: { _, error in
             isWhole = false
-            note("row", .history, "An event: \(error)")
+            addFinding("row", .history, "An event: \(error)")
         }
         // If the event counter is unreadable, the check of the controller's rows reports it.
         guard isWhole, let next, let state = try? view.historyState() else { return }
         if next != state.next {
-            note("history", .history, "The last event is \(next &- 1), but should be \(state.next &- 1).")
+            addFinding("history", .history, "The last event is \(next &- 1), but should be \(state.next &- 1).")
         }
         let key = Key.controller(ControllerRows.Name.configuration.rawValue)
         guard let fields = try? view.controllerRow(key),
@@ -193,7 +193,7 @@ struct Checker {
         else { return }
         let count = try view.count(.history)
         if count > capacity {
-            note("history", .history, "The history has \(count) events, but its capacity is \(capacity).")
+            addFinding("history", .history, "The history has \(count) events, but its capacity is \(capacity).")
         }
     }
 
@@ -203,25 +203,25 @@ struct Checker {
                 "The counters of region '\(region)' do not balance: accepted \(row.counters.accepted), queued "
                 + "\(row.entries), acknowledged \(row.counters.acknowledged), drained \(row.counters.drained), dropped "
                 + "\(row.counters.dropped), dead \(row.counters.dead), lost \(row.counters.lost)."
-            note("ledger", .regions, message, region: region)
+            addFinding("ledger", .regions, message, region: region)
         }
         let noted = ledger[row.number] ?? Departures()
         if noted.dropped != row.counters.dropped || noted.lost != row.counters.lost {
             let message =
                 "The table 'lost' lists \(noted.dropped) dropped and \(noted.lost) lost entries of region '\(region)', "
                 + "but the region's row counts \(row.counters.dropped) and \(row.counters.lost)."
-            note("ledger", .lost, message, region: region)
+            addFinding("ledger", .lost, message, region: region)
         }
         let used = row.nextPosition &- row.startPosition
         if used != row.counters.accepted &+ row.counters.retried {
             let message =
                 "Region '\(region)' has used \(used) positions, for \(row.counters.accepted) accepted "
                 + "entries and \(row.counters.retried) retried dead letters."
-            note("positions", .regions, message, region: region)
+            addFinding("positions", .regions, message, region: region)
         }
         guard row.needsResync else { return }
         for range in noted.ranges where ![.removed, .parked, .moved].contains(range.row.reason) {
-            note(
+            addFinding(
                 "lost",
                 .lost,
                 "\(range.row.entries) entries of region '\(region)' left the queue without being delivered: "
@@ -245,7 +245,7 @@ struct Checker {
     ) throws(HoldfastError) {
         let table = Table.queue(row.number)
         guard view.has(table) else {
-            return note("table", table, "The queue of region '\(region)' has no table.", region: region)
+            return addFinding("table", table, "The queue of region '\(region)' has no table.", region: region)
         }
         let isFull = level != .quick
         let seen = isFull ? try checkSeen(view, region, row) : [:]
@@ -253,7 +253,7 @@ struct Checker {
         let (count, codec) = (try view.count(table), codec)
         var index: UInt64 = 0
         try view.forEachBlock(of: row.number) { (block) throws(HoldfastError) in
-            walk.take(block, decodes: isFull, codec: codec)
+            walk.checkBlock(block, decodes: isFull, codec: codec)
             index += 1
             StoreProgress.note(.check, index, of: UInt64(clamping: count))
             return isFull
@@ -267,20 +267,20 @@ struct Checker {
             }
             try view.forEachBlock(of: row.number, from: (try? Key.number(from: last.span)) ?? .max) {
                 (block) throws(HoldfastError) in
-                walk.take(block, decodes: false, codec: codec)
+                walk.checkBlock(block, decodes: false, codec: codec)
                 return false
             }
         }
-        walk.end(isFull: isFull, blocks: count)
+        walk.finish(isFull: isFull, blocks: count)
         report.blocks += count
         report.entries &+= row.entries
         for finding in walk.findings {
-            note(finding.code, table, finding.message, region: region, positions: finding.positions)
+            addFinding(finding.code, table, finding.message, region: region, positions: finding.positions)
         }
         check(walk.identities, region, row)
     }
 
-    private mutating func checkDead(
+    private mutating func checkDeadLetters(
         _ view: borrowing StoreView,
         _ region: RegionID,
         _ row: RegionRow
@@ -293,14 +293,14 @@ struct Checker {
             dead += 1
             let (position, _) = try DeadRow.read(key, value, in: table)
             if position >= row.headPosition, !gaps.areRecorded(position...position) {
-                note("dead", table, "The dead letter at \(position) is also queued.", region: region)
+                addFinding("dead", table, "The dead letter at \(position) is also queued.", region: region)
             }
         } refuse: { _, error in
-            note("row", table, "A dead letter of region '\(region)': \(error)", region: region)
+            addFinding("row", table, "A dead letter of region '\(region)': \(error)", region: region)
         }
         if UInt64(dead) != row.counters.dead {
             let message = "\(dead) dead letters were found, but the region's row counts \(row.counters.dead)."
-            note("dead", .dead(row.number), message, region: region)
+            addFinding("dead", .dead(row.number), message, region: region)
         }
     }
 
@@ -310,7 +310,7 @@ struct Checker {
             try view.read(table) { (key, value) throws(FormatError) in
                 _ = try Row.open(value, key: key, in: table)
             } refuse: { _, error in
-                note("row", table, "A row of '\(table.name)': \(error)")
+                addFinding("row", table, "A row of '\(table.name)': \(error)")
             }
         }
     }
@@ -323,7 +323,7 @@ struct Checker {
             case .queue(let number), .seen(let number), .dead(let number):
                 let count = try view.count(table)
                 if !known.contains(number), count > 0 {
-                    note("extra", table, "The table '\(table.name)' belongs to no region, but has \(count) rows.")
+                    addFinding("extra", table, "The table '\(table.name)' belongs to no region, but has \(count) rows.")
                 }
             default: break
             }

@@ -20,7 +20,7 @@ struct LogRows {
 
     private static let digestsMax = 64
 
-    mutating func take(_ key: [UInt8], _ fields: [UInt8]) throws(FormatError) {
+    mutating func addRow(_ key: [UInt8], _ fields: [UInt8]) throws(FormatError) {
         switch try RaftRows.subject(key) {
         case .applied:
             applied = try RaftRows.Applied(decoding: fields.span)

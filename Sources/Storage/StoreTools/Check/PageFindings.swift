@@ -9,7 +9,9 @@ enum PageFindings {
     /// Checks every page of the file at `path`, as of the newest readable meta page.
     ///
     /// `queues`: The regions of the known queues, by queue number.
-    static func of(_ path: String, _ queues: [UInt32: RegionID] = [:]) throws(HoldfastError) -> [StoreCheck.Finding] {
+    static func checkPages(_ path: String, _ queues: [UInt32: RegionID] = [:]) throws(HoldfastError) -> [StoreCheck
+        .Finding]
+    {
         let data = try system { () throws(SystemError) in try File.openAnnounced(path) }
         let file: PageFile
         do throws(PageError) {

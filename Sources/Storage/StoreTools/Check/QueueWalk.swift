@@ -43,7 +43,7 @@ struct QueueWalk {
     /// Completes the finding for a damaged block, now that the block is known to end before `end`.
     ///
     /// Returns whether that block accounts for the positions that are missing from `start` onwards.
-    private mutating func closeDamaged(from start: UInt64, before end: UInt64) -> Bool {
+    private mutating func finishDamagedRange(from start: UInt64, before end: UInt64) -> Bool {
         guard let (finding, position) = damaged else { return false }
         damaged = nil
         chain = nil
@@ -60,25 +60,24 @@ struct QueueWalk {
         identities = QueuedIdentities(seen)
     }
 
-    private mutating func note(_ code: String, _ message: String, _ first: UInt64? = nil, _ last: UInt64? = nil) {
+    private mutating func addFinding(_ code: String, _ message: String, first: UInt64? = nil, last: UInt64? = nil) {
         let positions = first.map { $0...max($0, last ?? $0) }
         findings.append(Finding(code: code, message: message, positions: positions))
     }
 
-    private mutating func noteMissing(_ first: UInt64, _ last: UInt64) {
+    private mutating func reportMissing(_ first: UInt64, _ last: UInt64) {
         isDamaged = true
         for range in gaps.unrecorded(in: first...last) {
             let (first, last) = (range.lowerBound, range.upperBound)
-            note("missing", "Positions \(first) to \(last) are missing.", first, last)
+            addFinding("missing", "Positions \(first) to \(last) are missing.", first: first, last: last)
         }
     }
 
-    /// Checks the next block.
-    mutating func take(_ stored: borrowing StoredBlock, decodes: Bool, codec: FrameCodec) {
+    mutating func checkBlock(_ stored: borrowing StoredBlock, decodes: Bool, codec: FrameCodec) {
         storedBytes += stored.storedBytes
         guard let position = try? stored.position() else {
             isDamaged = true
-            return note("block", "A key of the queue of region '\(region)' is not a position.")
+            return addFinding("block", "A key of the queue of region '\(region)' is not a position.")
         }
         let block: VerifiedBlock
         do throws(FormatError) {
@@ -89,9 +88,9 @@ struct QueueWalk {
             // readable block or at the end of the queue.
             damaged = (findings.count, position)
             if next == nil { next = position }
-            return note("block", "The block at position \(position): \(error.description).", position)
+            return addFinding("block", "The block at position \(position): \(error.description).", first: position)
         }
-        checkPlace(block.header, decodes: decodes)
+        checkBlockPosition(block.header, decodes: decodes)
         next = block.header.lastPosition + 1
         guard decodes else {
             // The quick level decodes no entries and reads only the first and last block, so it cannot follow the hash
@@ -105,40 +104,55 @@ struct QueueWalk {
             isDamaged = true
             chain = nil
             let message = "The block at position \(position): \(error.description)"
-            note("block", message, position, block.header.lastPosition)
+            addFinding("block", message, first: position, last: block.header.lastPosition)
         }
     }
 
     /// Whether the table `lost` lists every position from `first` to `last`.
-    private func areNoted(_ first: UInt64, _ last: UInt64) -> Bool { gaps.areRecorded(first...last) }
+    private func areRecordedAsLost(_ first: UInt64, _ last: UInt64) -> Bool { gaps.areRecorded(first...last) }
 
-    private mutating func checkPlace(_ header: BlockHeader, decodes: Bool) {
+    private mutating func checkBlockPosition(_ header: BlockHeader, decodes: Bool) {
         let position = header.firstPosition
         if let next {
-            if position > next, decodes, !closeDamaged(from: next, before: position) {
+            if position > next, decodes, !finishDamagedRange(from: next, before: position) {
                 chain = anchors[position - 1]
                 if chain == .zero { chain = nil }
-                if !areNoted(next, position - 1) {
+                if !areRecordedAsLost(next, position - 1) {
                     chain = nil
-                    noteMissing(next, position - 1)
+                    reportMissing(next, position - 1)
                 }
             } else if position < next {
                 isDamaged = true
-                note("order", "The block at \(position) overlaps the one before it.", position, next - 1)
+                addFinding(
+                    "order",
+                    "The block at \(position) overlaps the one before it.",
+                    first: position,
+                    last: next - 1
+                )
             }
-        } else if position > row.headPosition, !areNoted(row.headPosition, position - 1) {
-            noteMissing(row.headPosition, position - 1)
+        } else if position > row.headPosition, !areRecordedAsLost(row.headPosition, position - 1) {
+            reportMissing(row.headPosition, position - 1)
         }
         if let chain, chain != header.chainBefore {
-            note("chain", "The digest chain breaks before position \(position).", position, header.lastPosition)
+            addFinding(
+                "chain",
+                "The digest chain breaks before position \(position).",
+                first: position,
+                last: header.lastPosition
+            )
         }
         chain = header.chainBefore
         if header.lastPosition < row.headPosition {
             let message = "The block at \(position) was acknowledged, but still exists."
-            note("extra", message, position, header.lastPosition)
+            addFinding("extra", message, first: position, last: header.lastPosition)
         }
         if header.lastPosition >= row.nextPosition {
-            note("extra", "The block at \(position) is after the end of the queue.", position, header.lastPosition)
+            addFinding(
+                "extra",
+                "The block at \(position) is after the end of the queue.",
+                first: position,
+                last: header.lastPosition
+            )
         }
     }
 
@@ -150,14 +164,14 @@ struct QueueWalk {
         let first = block.header.firstPosition
         for index in 0..<kept.count where first + UInt64(index) >= row.headPosition {
             if entries == 0, kept.enqueuedAt(index) != row.oldestEnqueuedAt {
-                note("counters", "The row of region '\(region)' has the wrong time for its oldest entry.")
+                addFinding("counters", "The row of region '\(region)' has the wrong time for its oldest entry.")
             }
             entries += 1
             rawBytes += UInt64(kept.rawBytes(index))
             identities.add(kept.identity(index))
         }
         if kept.rawBytes != Int(block.header.rawBytes) || kept.enqueuedAt(0) != block.header.firstEnqueuedAt {
-            note("block", "The header at position \(first) does not match its entries.")
+            addFinding("block", "The header at position \(first) does not match its entries.")
         }
         checkRules(block, kept)
     }
@@ -168,16 +182,26 @@ struct QueueWalk {
         if header.isCompressed {
             let frame = block.bytes.span.extracting(header.size..<(header.size + header.frameLength))
             if let oddity = FrameCodec.oddity(of: frame) {
-                note("block", "The block at position \(first) has \(oddity).", first, header.lastPosition)
+                addFinding(
+                    "block",
+                    "The block at position \(first) has \(oddity).",
+                    first: first,
+                    last: header.lastPosition
+                )
             }
         }
         do throws(FormatError) {
             try entries.checkRules()
         } catch {
-            note("block", "The block at position \(first): \(error.description).", first, header.lastPosition)
+            addFinding(
+                "block",
+                "The block at position \(first): \(error.description).",
+                first: first,
+                last: header.lastPosition
+            )
         }
         if first == 1, header.chainBefore != .zero {
-            note("chain", "The digest chain does not start with zero.", first, header.lastPosition)
+            addFinding("chain", "The digest chain does not start with zero.", first: first, last: header.lastPosition)
         }
     }
 
@@ -190,20 +214,22 @@ struct QueueWalk {
     }
 
     /// Finishes the check of the queue, by comparing the totals and the final digest with those in the region's row.
-    mutating func end(isFull: Bool, blocks: Int) {
+    mutating func finish(isFull: Bool, blocks: Int) {
         let end = next ?? row.headPosition
-        if damaged != nil, closeDamaged(from: end, before: row.nextPosition) || !isFull { return }
-        if end < row.nextPosition, !areNoted(end, row.nextPosition - 1), isFull || blocks > 0 || row.entries > 0 {
-            noteMissing(end, row.nextPosition - 1)
+        if damaged != nil, finishDamagedRange(from: end, before: row.nextPosition) || !isFull { return }
+        if end < row.nextPosition, !areRecordedAsLost(end, row.nextPosition - 1),
+            isFull || blocks > 0 || row.entries > 0
+        {
+            reportMissing(end, row.nextPosition - 1)
         }
         if blocks == 0, row.entries > 0, !isDamaged {
-            note("counters", "The region's row counts \(row.entries) entries, but the queue is empty.")
+            addFinding("counters", "The region's row counts \(row.entries) entries, but the queue is empty.")
         }
         if row.entries &+ positionsInGaps != row.nextPosition - row.headPosition {
             let message =
                 "The row of region '\(region)' counts \(row.entries) entries, which does not match a queue from "
                 + "position \(row.headPosition) to before \(row.nextPosition)."
-            note("counters", message)
+            addFinding("counters", message)
         }
         // Skip the comparison of digest and totals after damage: they would differ, and the damage is already reported.
         guard isFull, !isDamaged else { return }
@@ -213,13 +239,13 @@ struct QueueWalk {
             chain = anchors[row.nextPosition - 1].flatMap { $0 == .zero ? nil : $0 }
         }
         if let chain, chain != row.chain, end <= row.nextPosition {
-            note("chain", "The digest chain does not end with the digest in the region's row.")
+            addFinding("chain", "The digest chain does not end with the digest in the region's row.")
         }
         if (entries, rawBytes, storedBytes) != (row.entries, row.rawBytes, row.storedBytes) {
             let message =
                 "The queue has \(entries) entries of \(rawBytes) bytes, stored in \(storedBytes) bytes. The row of "
                 + "region '\(region)' counts \(row.entries), \(row.rawBytes) and \(row.storedBytes)."
-            note("counters", message)
+            addFinding("counters", message)
         }
     }
 }

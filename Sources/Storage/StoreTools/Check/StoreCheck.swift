@@ -63,12 +63,12 @@ package enum StoreCheck {
     package static func run(_ path: String, level: Level) throws(HoldfastError) -> Report {
         do throws(HoldfastError) {
             var report = try run(try StoreReader.open(path), level)
-            if level != .quick { try addRefusals(path, to: &report) }
+            if level != .quick { try addOpeningErrors(path, to: &report) }
             return report
         } catch {
             guard error.code == .damaged else { throw error }
             var report = unreadable(error)
-            if level == .deep { report.findings += try PageFindings.of(path + "/" + DataFile.name) }
+            if level == .deep { report.findings += try PageFindings.checkPages(path + "/" + DataFile.name) }
             return report
         }
     }
@@ -89,7 +89,7 @@ package enum StoreCheck {
         if level == .deep {
             let rows = try? reader.withSnapshot { (view) throws(HoldfastError) in try view.regionRows() }
             let queues = Dictionary((rows ?? []).map { ($0.1.number, $0.0) }) { first, _ in first }
-            report.findings += try PageFindings.of(reader.path + "/" + reader.file, queues)
+            report.findings += try PageFindings.checkPages(reader.path + "/" + reader.file, queues)
         }
         return report
     }
@@ -97,7 +97,7 @@ package enum StoreCheck {
     /// Adds the errors that would make a writer reject the store before it opens the LMDB environment.
     ///
     /// If the report already has errors, the data file is not checked again.
-    private static func addRefusals(_ path: String, to report: inout Report) throws(HoldfastError) {
+    private static func addOpeningErrors(_ path: String, to report: inout Report) throws(HoldfastError) {
         var refusals: [HoldfastError] = []
         let data = path + "/" + DataFile.name
         if FileSystem.isLink(data) { refusals.append(.symbolicLink(data)) }

@@ -21,8 +21,7 @@ extension IdentityRange {
         return true
     }
 
-    /// The parts of this range that are not in `others`.
-    func without(_ others: IdentitySet) -> [Self] {
+    func subtracting(_ others: IdentitySet) -> [Self] {
         var parts: [Self] = []
         var next: UInt64? = first
         for other in others.overlapping(self) {
@@ -59,7 +58,7 @@ package struct IdentitySet: Sendable {
     /// Adds a range of identities; ranges may come in any order, but call ``normalize()`` before querying the set.
     package mutating func insert(_ range: IdentityRange) {
         let life = Life(origin: range.origin, incarnation: range.incarnation)
-        ranges[life, default: []].join(range.first...range.last)
+        ranges[life, default: []].appendCoalescing(range.first...range.last)
         guard ranges[life]?.count == mergeThreshold else { return }
         normalize()
         mergeThreshold = max(mergeThreshold, 2 * (ranges[life]?.count ?? 0))
@@ -100,7 +99,7 @@ package struct IdentitySet: Sendable {
     }
 
     /// Raises the floor of `origin`, to record that identities up to `floor` may have been evicted.
-    mutating func forget(through floor: SeenRanges.Number, of origin: RegionID) {
+    mutating func raiseFloor(to floor: SeenRanges.Number, of origin: RegionID) {
         floors[origin] = max(floors[origin] ?? floor, floor)
     }
 
@@ -113,7 +112,7 @@ package struct IdentitySet: Sendable {
                 kept = all.filter { $0.upperBound > last }.map { max($0.lowerBound, last + 1)...$0.upperBound }
             }
             kept.sort { $0.lowerBound < $1.lowerBound }
-            ranges[life] = kept.reduce(into: []) { $0.join($1) }
+            ranges[life] = kept.reduce(into: []) { $0.appendCoalescing($1) }
         }
     }
 
@@ -125,7 +124,7 @@ package struct IdentitySet: Sendable {
             guard count > StoreLimits.seenRangesMax || lives.count > StoreLimits.seenIncarnationsMax else { continue }
             var window = ranges(of: origin)
             window.trim()
-            if let floor = window.floor { forget(through: floor, of: origin) }
+            if let floor = window.floor { raiseFloor(to: floor, of: origin) }
         }
         normalize()
     }
@@ -165,7 +164,7 @@ package struct IdentitySet: Sendable {
 
 extension [ClosedRange<UInt64>] {
     /// Appends a range, or extends the last one if they touch or overlap.
-    fileprivate mutating func join(_ range: ClosedRange<UInt64>) {
+    fileprivate mutating func appendCoalescing(_ range: ClosedRange<UInt64>) {
         guard let last, last.lowerBound <= range.lowerBound,
             last.upperBound == .max || last.upperBound + 1 >= range.lowerBound
         else { return append(range) }
@@ -181,8 +180,8 @@ extension StoreView {
         try readAll(table) { (key, value) throws(FormatError) in
             if let range = try SeenRow.range(key, value, in: table) {
                 set.insert(range)
-            } else if let (origin, floor) = try SeenRow.floor(key, value, in: table) {
-                set.forget(through: floor, of: origin)
+            } else if let (origin, floor) = try SeenRow.decodeFloor(key, value, in: table) {
+                set.raiseFloor(to: floor, of: origin)
             }
         }
         set.normalize()
@@ -192,7 +191,7 @@ extension StoreView {
 
 extension SeenRow {
     /// Decodes and verifies a row that holds an origin's floor; returns nil if the row holds a range.
-    static func floor(
+    static func decodeFloor(
         _ key: [UInt8],
         _ value: Span<UInt8>,
         in table: Table

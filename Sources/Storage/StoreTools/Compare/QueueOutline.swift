@@ -65,7 +65,7 @@ final class QueueOutline {
         }
         for number in hint...(hint + 1) { try search(number) }
         for place in open.isEmpty ? [] : index.candidatePositions(of: Array(open)) {
-            try search(number(at: place.lowerBound))
+            try search(blockIndex(at: place.lowerBound))
         }
         return hashes
     }
@@ -99,7 +99,7 @@ final class QueueOutline {
 
     // MARK: Reading
 
-    private func number(at position: UInt64) -> Int { blocks.partitionPoint { $0.upperBound >= position } }
+    private func blockIndex(at position: UInt64) -> Int { blocks.partitionPoint { $0.upperBound >= position } }
 
     private func block(_ number: Int) throws(HoldfastError) -> VerifiedBlock {
         if window.blocks.indices.contains(number - window.start) { return window.blocks[number - window.start] }

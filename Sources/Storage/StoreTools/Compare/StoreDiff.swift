@@ -54,21 +54,22 @@ package enum StoreDiff {
     /// Both stores must have passed a full check, and must not change meanwhile.
     package static func compare(
         _ region: RegionID,
-        _ first: StoreReader,
-        _ second: StoreReader,
+        in first: StoreReader,
+        and second: StoreReader,
         _ body: (Item) throws -> Void
     ) throws {
         let outlines = (try QueueOutline(first, region), try QueueOutline(second, region))
         guard case (let here?, let there?) = outlines else {
             return try body(Item(kind: .region, side: outlines.0 == nil ? .second : .first))
         }
-        let same = try sameThrough(here, there)
-        try compare(.first, here, there, same, body)
-        try compare(.second, there, here, same, body)
+        let same = try commonPrefixEnd(here, there)
+        try reportDifferences(side: .first, here: here, there: there, commonPrefixEnd: same, body)
+        try reportDifferences(side: .second, here: there, there: here, commonPrefixEnd: same, body)
     }
 
     /// Returns the last position up to which both queues received the same entries; nil if none can be established.
-    private static func sameThrough(_ first: QueueOutline, _ second: QueueOutline) throws(HoldfastError) -> UInt64? {
+    private static func commonPrefixEnd(_ first: QueueOutline, _ second: QueueOutline) throws(HoldfastError) -> UInt64?
+    {
         // The digest chains agree up to some position and differ everywhere after it, so a binary search finds that
         // position. The chain is unknown inside a gap, so search each range in which both queues know it.
         let (ours, theirs) = (first.known, second.known)
@@ -94,11 +95,11 @@ package enum StoreDiff {
     }
 
     /// Reports the writes that `here` has and `there` lacks; if `side` is `first`, also those whose content differs.
-    private static func compare(
-        _ side: Side,
-        _ here: QueueOutline,
-        _ there: QueueOutline,
-        _ same: UInt64?,
+    private static func reportDifferences(
+        side: Side,
+        here: QueueOutline,
+        there: QueueOutline,
+        commonPrefixEnd same: UInt64?,
         _ body: (Item) throws -> Void
     ) throws {
         // After the last common position, positions are comparable only if the other store's queue ends there.
@@ -139,7 +140,7 @@ package enum StoreDiff {
         }
         try flush()
         queued.normalize()
-        for range in here.seen.all.flatMap({ $0.without(there.seen) }).flatMap({ $0.without(queued) }) {
+        for range in here.seen.all.flatMap({ $0.subtracting(there.seen) }).flatMap({ $0.subtracting(queued) }) {
             guard let unknown = there.seen.aboveFloor(range) else { continue }
             try body(Item(kind: .left, side: side, range: unknown, other: .never))
         }
@@ -181,7 +182,7 @@ extension StoreDiff {
     /// Compares everything except the entries.
     ///
     /// For stores with the same regions, the result is empty if and only if their digests are equal.
-    package static func state(_ first: StoreReader, _ second: StoreReader) throws(HoldfastError) -> [State] {
+    package static func compareState(_ first: StoreReader, _ second: StoreReader) throws(HoldfastError) -> [State] {
         let read = { (view: borrowing StoreView) throws(HoldfastError) in
             (
                 digest: try StoreDigest(view), controller: try view.controllerStates(),

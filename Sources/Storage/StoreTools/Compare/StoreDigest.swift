@@ -26,9 +26,9 @@ package struct StoreDigest: Sendable, Hashable {
     package init(_ view: borrowing StoreView) throws(HoldfastError) {
         var sum = Sum()
         try view.forEachRow(of: .controller) { key, fields in
-            if let state = ControllerRows.withoutTimes(key: key, fields: fields) { sum.take(.controller, key, state) }
+            if let state = ControllerRows.withoutTimes(key: key, fields: fields) { sum.addRow(.controller, key, state) }
         }
-        try view.forEachRow(of: .history) { key, fields in sum.take(.event, key, fields) }
+        try view.forEachRow(of: .history) { key, fields in sum.addRow(.event, key, fields) }
         regions = []
         for (region, row) in try view.regionRows() {
             let digest = try view.digest(of: region, row)
@@ -36,13 +36,13 @@ package struct StoreDigest: Sendable, Hashable {
             var fields: [UInt8] = []
             fields.append(bigEndian: digest.high)
             fields.append(bigEndian: digest.low)
-            sum.take(.region, Key.region(region), fields)
+            sum.addRow(.region, Key.region(region), fields)
         }
         // The rows of the table `lost` that no region has claimed above belong to queues that were removed.
         let owners = Set(regions.map { LedgerOwner(region: $0.region, queue: $0.row.number) })
         try view.readAll(.lost) { (key, value) throws(FormatError) in
             let (place, row) = try LostRow.read(key, value)
-            if !owners.contains(LedgerOwner(place)) { sum.take(row, at: place) }
+            if !owners.contains(LedgerOwner(place)) { sum.addRow(row, at: place) }
         }
         whole = sum.digest
     }
@@ -64,7 +64,7 @@ private enum ItemKind: UInt8 {
 private struct Sum {
     private(set) var digest = Hash128.zero
 
-    mutating func take(_ kind: ItemKind, _ key: [UInt8], _ fields: [UInt8]) {
+    mutating func addRow(_ kind: ItemKind, _ key: [UInt8], _ fields: [UInt8]) {
         var bytes: [UInt8] = []
         bytes.reserveCapacity(24 + key.count + fields.count)
         bytes.append(bigEndian: digest.high)
@@ -76,14 +76,14 @@ private struct Sum {
         digest = XXH3.hash128(bytes.span)
     }
 
-    mutating func take(_ row: LostRow, at place: LostKey) {
+    mutating func addRow(_ row: LostRow, at place: LostKey) {
         var fields: [UInt8] = [row.reason.rawValue]
         fields.append(bigEndian: place.first)
         fields.append(bigEndian: place.last)
         fields.append(bigEndian: row.at.milliseconds)
         fields.append(bigEndian: row.entries)
         fields.append(bigEndian: row.rawBytes)
-        take(.lost, Key.region(place.region), fields)
+        addRow(.lost, Key.region(place.region), fields)
     }
 }
 
@@ -111,15 +111,15 @@ extension StoreView {
     /// Computes the digest of one region.
     fileprivate func digest(of region: RegionID, _ row: RegionRow) throws(HoldfastError) -> Hash128 {
         var sum = Sum()
-        sum.take(.region, Key.region(region), row.logicalFields)
+        sum.addRow(.region, Key.region(region), row.logicalFields)
         for (kind, table) in [(ItemKind.seen, Table.seen(row.number)), (.dead, .dead(row.number))] {
-            try forEachRow(of: table) { key, fields in sum.take(kind, key, fields) }
+            try forEachRow(of: table) { key, fields in sum.addRow(kind, key, fields) }
         }
         let prefix = Key.lostPrefix(region, queue: row.number)
         try scan(.lost, from: prefix) { (key, value) throws(HoldfastError) in
             guard key.starts(with: prefix) else { return false }
             let (place, lost) = try format("A row of 'lost'") { () throws(FormatError) in try LostRow.read(key, value) }
-            sum.take(lost, at: place)
+            sum.addRow(lost, at: place)
             return true
         }
         return sum.digest

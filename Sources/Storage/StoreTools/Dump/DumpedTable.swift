@@ -8,7 +8,7 @@ struct DumpedTable: Sendable {
     let table: Table
     var rows: [(key: [UInt8], value: [UInt8])] = []
     /// The key of the first row that was not read; nil if none is left.
-    var next: [UInt8]?
+    var nextKey: [UInt8]?
 }
 
 extension StoreView {
@@ -33,7 +33,7 @@ extension StoreView {
                 try Row.open(value, key: key, in: table)
             }
             guard budget > 0 else {
-                part.next = key
+                part.nextKey = key
                 return false
             }
             part.rows.append((key, value.array))
@@ -58,26 +58,26 @@ extension StoreReader {
         for var part in header.tables {
             let table = part.table
             for (key, value) in part.rows { try body(table, key, value) }
-            guard part.next != nil, let queue = header.regions.first(where: { table == .dead($0.queue) }),
+            guard part.nextKey != nil, let queue = header.regions.first(where: { table == .dead($0.queue) }),
                 let counters = header.regionRows[queue.region]?.counters
             else { continue }
             var count = UInt64(part.rows.count)
-            while let start = part.next, count < counters.dead {
+            while let start = part.nextKey, count < counters.dead {
                 part = try withSnapshot { (view) throws(HoldfastError) in
                     var budget = view.readBytes
                     return try view.dump(table, from: start, budget: &budget)
                 }
-                for (key, value) in part.rows where queue.hadLeft(key) {
+                for (key, value) in part.rows where queue.wasAlreadyParked(key) {
                     try body(table, key, value)
                     count += 1
                 }
             }
-            if count != counters.dead { throw try missingLetters(of: queue, counters, found: count).at(path) }
+            if count != counters.dead { throw try missingDeadLettersError(of: queue, counters, found: count).at(path) }
         }
     }
 
     /// The error for a dump that has not found the dead letters that its header counts.
-    private func missingLetters(of queue: DumpHeader.Region, _ before: RegionRow.Counters, found: UInt64)
+    private func missingDeadLettersError(of queue: DumpHeader.Region, _ before: RegionRow.Counters, found: UInt64)
         throws(HoldfastError) -> HoldfastError
     {
         let region = queue.region
@@ -103,7 +103,7 @@ extension StoreReader {
 
 extension DumpHeader.Region {
     /// Whether the dead letter with this key had already left the queue when the header was read.
-    fileprivate func hadLeft(_ key: [UInt8]) -> Bool {
+    fileprivate func wasAlreadyParked(_ key: [UInt8]) -> Bool {
         guard let position = try? Key.number(from: key.span) else { return false }
         return position < head || gaps?.areRecorded(position...position) == true
     }

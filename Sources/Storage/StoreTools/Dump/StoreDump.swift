@@ -47,7 +47,7 @@ package struct DumpHeader: Sendable {
     package var regionRows: [RegionID: RegionRow] = [:]
 
     /// Whether ``StoreReader/forEachRow(of:_:)`` still has to read dead letters from the store.
-    package var hasUnreadRows: Bool { tables.contains { $0.next != nil } }
+    package var hasUnreadRows: Bool { tables.contains { $0.nextKey != nil } }
 }
 
 extension StoreReader {
@@ -88,8 +88,8 @@ extension StoreView {
         _ codec: FrameCodec
     ) throws(HoldfastError) -> [UInt64: Hash128] {
         var anchors: [UInt64: Hash128] = [:]
-        let noted = try recordedGaps(of: region, queue: row.number)
-        let gaps = QueueGaps(row: row, noted: noted.map(\.range))
+        let recorded = try recordedGaps(of: region, queue: row.number)
+        let gaps = QueueGaps(row: row, noted: recorded.map(\.range))
         if let first = try firstAnchor(row, from: 0, codec) {
             // Record the digest only if this block really starts the queue, that is, if the table `lost` accounts for
             // all positions between the head and the block.
@@ -98,16 +98,16 @@ extension StoreView {
                 anchors[first.position] = first.chain
             }
         }
-        for (range, anchor) in noted {
-            let behind = range.upperBound &+ 1
+        for (range, anchor) in recorded {
+            let afterGap = range.upperBound &+ 1
             // No entry follows a gap that the head has passed, except for the first one.
-            guard behind >= row.headPosition, anchors[behind] == nil else { continue }
+            guard afterGap >= row.headPosition, anchors[afterGap] == nil else { continue }
             if anchor != .zero {
-                anchors[behind] = anchor
-            } else if behind > row.headPosition,
-                let next = try firstAnchor(row, from: behind, codec), next.position == behind
+                anchors[afterGap] = anchor
+            } else if afterGap > row.headPosition,
+                let next = try firstAnchor(row, from: afterGap, codec), next.position == afterGap
             {
-                anchors[behind] = next.chain
+                anchors[afterGap] = next.chain
             }
         }
         return anchors

@@ -9,7 +9,7 @@ private import Zstd
 ///
 /// Entries are packed into new blocks, and the digest chain is recomputed. A dump of a live store is not a snapshot:
 /// entries can be acknowledged while it is read. The loader therefore tracks gaps in the positions, and
-/// ``finish(_:leftMeanwhile:)`` discards the entries that the dump's trailer reports as acknowledged.
+/// ``finish(_:acknowledgedMeanwhile:backedUp:)`` discards the entries that the dump's trailer reports as acknowledged.
 package final class StoreLoader {
     private let builder: StoreBuilder
     private let codec = FrameCodec()
@@ -17,33 +17,34 @@ package final class StoreLoader {
     private let store: StoreID
     private var queues: [RegionID: LoadingQueue] = [:]
     /// The last position in the dump, for each region.
-    private var ends: [RegionID: UInt64] = [:]
+    private var lastPositions: [RegionID: UInt64] = [:]
     private var superblockRows: [Superblock.Name: [UInt8]] = [:]
-    private var kept = RetainedChanges()
+    private var retainedChanges = RetainedChanges()
     private var regionRows: [RegionID: RegionRow] = [:]
     /// The checksums of the rows added so far, against which the completed store is verified.
-    private var carried = RowChecksums()
-    private let numbers: Set<UInt32>
-    /// The number of loaded entries, from which ``finish(_:leftMeanwhile:backedUp:)`` deducts those that it discards.
+    private var checksums = RowChecksums()
+    private let queueNumbers: Set<UInt32>
+    /// The number of loaded entries, from which ``finish(_:acknowledgedMeanwhile:backedUp:)`` deducts those that it
+    /// discards.
     package private(set) var entries: UInt64 = 0
 
     private struct LoadingQueue {
         var number: UInt32
         var anchors: [UInt64: Hash128]
-        var next: UInt64?
+        var nextPosition: UInt64?
         var first: UInt64?
         var chain = Hash128.zero
         /// Whether the digest chain had to be restarted, because entries left the queue during the dump.
         var isRechained = false
-        var group: [FrameContent.Entry] = []
-        var groupBytes = 0
-        var groupFirst: UInt64 = 0
+        var pendingEntries: [FrameContent.Entry] = []
+        var pendingBytes = 0
+        var pendingStart: UInt64 = 0
         var entries: UInt64 = 0
         var rawBytes: UInt64 = 0
         var storedBytes: UInt64 = 0
-        var oldest = Timestamp(milliseconds: 0)
+        var oldestEnqueuedAt = Timestamp(milliseconds: 0)
         /// The keys of all blocks written so far; `staleKeys` are those whose entries left the queue during the dump.
-        var keys: [UInt64] = []
+        var blockKeys: [UInt64] = []
         var staleKeys: [UInt64] = []
         /// The gaps in the loaded positions, each with the totals of entries, bytes and blocks that were loaded before
         /// it.
@@ -52,24 +53,24 @@ package final class StoreLoader {
         struct Gap {
             var start: UInt64
             var end: UInt64
-            var oldest: Timestamp
+            var oldestEnqueuedAt: Timestamp
             var entries: UInt64
             var rawBytes: UInt64
             var storedBytes: UInt64
-            var keys: Int
+            var blockCount: Int
         }
 
         /// Records a gap before `entry`; all entries before the gap must already be in blocks.
-        mutating func noteGap(before entry: QueueEntry) {
+        mutating func recordGap(before entry: QueueEntry) {
             gaps.append(
                 Gap(
-                    start: next ?? 1,
+                    start: nextPosition ?? 1,
                     end: entry.position,
-                    oldest: entry.enqueuedAt,
+                    oldestEnqueuedAt: entry.enqueuedAt,
                     entries: entries,
                     rawBytes: rawBytes,
                     storedBytes: storedBytes,
-                    keys: keys.count
+                    blockCount: blockKeys.count
                 )
             )
         }
@@ -77,16 +78,16 @@ package final class StoreLoader {
         /// Discards the entries up to `last`, which left the queue during the dump.
         ///
         /// Returns false if the dump contains the entry at `last`, which contradicts its trailer.
-        mutating func leave(through last: UInt64) -> Bool {
-            guard let first, let next, first <= last else { return true }
+        mutating func discard(through last: UInt64) -> Bool {
+            guard let first, let nextPosition, first <= last else { return true }
             guard let gap = gaps.first(where: { $0.end > last }) else {
-                staleKeys = keys
+                staleKeys = blockKeys
                 (entries, rawBytes, storedBytes, self.first) = (0, 0, 0, nil)
-                return next <= last
+                return nextPosition <= last
             }
-            staleKeys = Array(keys[..<gap.keys])
+            staleKeys = Array(blockKeys[..<gap.blockCount])
             self.first = gap.end
-            oldest = gap.oldest
+            oldestEnqueuedAt = gap.oldestEnqueuedAt
             entries -= gap.entries
             rawBytes -= gap.rawBytes
             storedBytes -= gap.storedBytes
@@ -102,12 +103,12 @@ package final class StoreLoader {
         level: Int = 1
     ) throws(HoldfastError) {
         self.store = store
-        numbers = Set(regions.map(\.queue))
+        queueNumbers = Set(regions.map(\.queue))
         builder = try StoreBuilder(path)
         self.level = level
         for region in regions {
             queues[region.region] = LoadingQueue(number: region.queue, anchors: region.anchors)
-            ends[region.region] = region.through
+            lastPositions[region.region] = region.through
             try builder.createTable(.queue(region.queue))
             try builder.createTable(.seen(region.queue))
         }
@@ -124,59 +125,65 @@ package final class StoreLoader {
         guard var queue = queues.removeValue(forKey: region) else {
             throw Self.malformed("its header does not list region '\(region)'.")
         }
-        guard entry.position > 0, entry.position < .max, entry.position >= queue.next ?? 1 else {
+        guard entry.position > 0, entry.position < .max, entry.position >= queue.nextPosition ?? 1 else {
             throw Self.malformed("position \(entry.position) of region '\(region)' is out of order.")
         }
-        if queue.next != entry.position {
+        if queue.nextPosition != entry.position {
             try flush(&queue)
-            if queue.first != nil { queue.noteGap(before: entry) }
+            if queue.first != nil { queue.recordGap(before: entry) }
             let anchor = queue.anchors.removeValue(forKey: entry.position)
             if anchor == nil { queue.isRechained = true }
             queue.chain = anchor ?? .zero
         }
         let loading = FrameContent.Entry(write: entry.write, enqueuedAt: entry.enqueuedAt)
         let size = entry.write.rawBytes + 16
-        let isFull = queue.group.count == FrameContent.entriesMax || queue.groupBytes + size > FrameContent.bytesTarget
+        let isFull =
+            queue.pendingEntries.count == FrameContent.entriesMax
+            || queue.pendingBytes + size > FrameContent.bytesTarget
         if isFull { try flush(&queue) }
         if queue.first == nil {
             queue.first = entry.position
-            queue.oldest = entry.enqueuedAt
+            queue.oldestEnqueuedAt = entry.enqueuedAt
         }
-        if queue.group.isEmpty { queue.groupFirst = entry.position }
-        queue.group.append(loading)
-        queue.groupBytes += size
-        queue.next = entry.position + 1
+        if queue.pendingEntries.isEmpty { queue.pendingStart = entry.position }
+        queue.pendingEntries.append(loading)
+        queue.pendingBytes += size
+        queue.nextPosition = entry.position + 1
         queues[region] = queue
         entries += 1
         if entries.isMultiple(of: 64) { StoreProgress.note(.load, entries) }
     }
 
     /// Sets the digest from which the region's hash chain resumes at `position`, the first one after a gap.
-    package func begin(_ region: RegionID, at position: UInt64, chain: Hash128) {
+    package func setAnchor(for region: RegionID, at position: UInt64, chain: Hash128) {
         queues[region]?.anchors[position] = chain
     }
 
     /// Flushes a region's last block and returns its totals; call this after adding the region's last entry.
-    func tail(
+    func finishQueue(
         of region: RegionID
     ) throws(HoldfastError) -> (entries: UInt64, rawBytes: UInt64, oldest: Timestamp, chain: Hash128) {
         guard var queue = queues[region] else { throw Self.malformed("region '\(region)' is missing.") }
         try flush(&queue)
         queues[region] = queue
-        return (queue.entries, queue.rawBytes, queue.oldest, queue.chain)
+        return (queue.entries, queue.rawBytes, queue.oldestEnqueuedAt, queue.chain)
     }
 
     private func flush(_ queue: inout LoadingQueue) throws(HoldfastError) {
-        guard !queue.group.isEmpty else { return }
-        let frame = PreparedFrame(queue.group, codec: codec, level: level)
-        let header = frame.header(store: store, queue: queue.number, at: queue.groupFirst, chain: &queue.chain)
-        try builder.putRaw(header.block(with: frame.bytes), key: Key.number(queue.groupFirst), in: .queue(queue.number))
+        guard !queue.pendingEntries.isEmpty else { return }
+        let frame = PreparedFrame(queue.pendingEntries, codec: codec, level: level)
+        let header = frame.header(store: store, queue: queue.number, at: queue.pendingStart, chain: &queue.chain)
+        try builder.putRaw(
+            header.block(with: frame.bytes),
+            key: Key.number(queue.pendingStart),
+            in: .queue(queue.number)
+        )
         queue.entries += UInt64(header.entries)
         queue.rawBytes += UInt64(header.rawBytes)
         queue.storedBytes += UInt64(header.blockSize + 8)
-        queue.keys.append(queue.groupFirst)
-        queue.group = []
-        queue.groupBytes = 0
+        queue.blockKeys.append(queue.pendingStart)
+        queue.pendingEntries = []
+        queue.pendingBytes = 0
         FaultPoint.reach(.loadBlock)
     }
 
@@ -194,7 +201,7 @@ package final class StoreLoader {
             let fields = try Row.open(value.span, key: key, in: table)
             switch table {
             case .superblock:
-                if try kept.merge(row: key, fields.span) { return }
+                if try retainedChanges.merge(row: key, fields.span) { return }
                 guard let name = Superblock.Name(rawValue: String(decoding: key, as: UTF8.self)) else { return }
                 superblockRows[name] = fields
                 return
@@ -207,8 +214,8 @@ package final class StoreLoader {
         } catch {
             throw Self.malformed("a row of '\(table.name)': \(error.description).")
         }
-        if RowChecksums.isCopiedVerbatim(table, queues: numbers) {
-            carried.addRow(in: table, key: key, value: value.span)
+        if RowChecksums.isCopiedVerbatim(table, queues: queueNumbers) {
+            checksums.addRow(in: table, key: key, value: value.span)
         }
         try builder.putRaw(value, key: key, in: table)
         FaultPoint.reach(.loadRow)
@@ -216,25 +223,25 @@ package final class StoreLoader {
 
     /// Completes the new store with a new identity; on return, the store is verified and durable.
     ///
-    /// `leftMeanwhile`: The last acknowledged position of each region whose entries were acknowledged during the dump,
-    /// as listed in the dump's trailer.
+    /// `acknowledgedMeanwhile`: The last acknowledged position of each region whose entries were acknowledged during
+    /// the dump, as listed in the dump's trailer.
     /// `backedUp`: The time to record if the result is a backup; nil for a store.
     package func finish(
         _ path: String,
-        leftMeanwhile: [(region: RegionID, last: UInt64)],
+        acknowledgedMeanwhile: [(region: RegionID, last: UInt64)],
         backedUp: Timestamp? = nil
     ) throws(HoldfastError) -> StoreID {
         guard Set(regionRows.keys) == Set(queues.keys) else { throw Self.malformed("rows of regions are missing.") }
-        var lasts: [RegionID: UInt64] = [:]
-        for left in leftMeanwhile {
+        var lastAcknowledged: [RegionID: UInt64] = [:]
+        for acknowledged in acknowledgedMeanwhile {
             // The dump's digest does not protect its trailer, so reject a position beyond the end of the dumped queue.
-            guard let end = ends[left.region], left.last <= end else {
+            guard let end = lastPositions[acknowledged.region], acknowledged.last <= end else {
                 throw Self.malformed(
-                    "its trailer says that position \(left.last) of region '\(left.region)' has left the queue, but "
+                    "its trailer says that position \(acknowledged.last) of region '\(acknowledged.region)' has left the queue, but "
                         + "the dump ends before that position."
                 )
             }
-            lasts[left.region] = max(lasts[left.region] ?? 0, left.last)
+            lastAcknowledged[acknowledged.region] = max(lastAcknowledged[acknowledged.region] ?? 0, acknowledged.last)
         }
         for (region, var queue) in queues {
             try flush(&queue)
@@ -242,9 +249,9 @@ package final class StoreLoader {
             guard row.number == queue.number else {
                 throw Self.malformed("the row of region '\(region)' does not match the header.")
             }
-            if let last = lasts[region] {
+            if let last = lastAcknowledged[region] {
                 let loaded = queue.entries
-                guard queue.leave(through: last) else {
+                guard queue.discard(through: last) else {
                     throw Self.malformed(
                         "position \(last) of region '\(region)' has left the queue according to the "
                             + "trailer, but is in the dump."
@@ -254,15 +261,17 @@ package final class StoreLoader {
                 Self.acknowledge(&row, leaving: queue)
             }
             // If the queue ends with a gap, its chain ends with the digest after that gap.
-            if queue.next != row.nextPosition, let anchor = queue.anchors[row.nextPosition] { queue.chain = anchor }
+            if queue.nextPosition != row.nextPosition, let anchor = queue.anchors[row.nextPosition] {
+                queue.chain = anchor
+            }
             if queue.isRechained, queue.entries > 0 { row.chain = queue.chain }
             row.storedBytes = queue.storedBytes
-            let isWhole =
+            let matchesRow =
                 row.entries == queue.entries && row.rawBytes == queue.rawBytes
                 && (queue.entries == 0 || row.chain == queue.chain)
             for key in queue.staleKeys { try builder.delete(Key.number(key), in: .queue(queue.number)) }
-            guard isWhole else { throw Self.malformed("the entries of region '\(region)' do not match its row.") }
-            carried.addRegion(region, row: row)
+            guard matchesRow else { throw Self.malformed("the entries of region '\(region)' do not match its row.") }
+            checksums.addRegion(region, row: row)
             try builder.put(row.encoded(), key: Key.region(region), in: .regions)
         }
         let rows = superblockRows
@@ -273,8 +282,8 @@ package final class StoreLoader {
         superblock.backedUp = backedUp
         // The dump already includes the changes in the source's journal, so the new store starts without one.
         superblock.journal?.id = nil
-        try builder.finish(superblock, kept)
-        try StoreCompact.verifyCopy(at: path, file: DataFile.name, superblock: superblock, checksums: carried)
+        try builder.finish(superblock, retainedChanges)
+        try StoreCompact.verifyCopy(at: path, file: DataFile.name, superblock: superblock, checksums: checksums)
         FaultPoint.reach(.loadFinish)
         try builder.complete()
         return store
@@ -285,13 +294,13 @@ package final class StoreLoader {
     /// The full check at the end of the load verifies the resulting positions.
     private static func acknowledge(_ row: inout RegionRow, leaving queue: LoadingQueue) {
         guard row.entries > queue.entries else { return }
-        let left = row.entries - queue.entries
-        row.counters.acknowledged &+= left
-        row.acknowledgedSinceEmpty = queue.entries == 0 ? 0 : row.acknowledgedSinceEmpty &+ left
+        let acknowledged = row.entries - queue.entries
+        row.counters.acknowledged &+= acknowledged
+        row.acknowledgedSinceEmpty = queue.entries == 0 ? 0 : row.acknowledgedSinceEmpty &+ acknowledged
         row.attempts = 0
         row.entries = queue.entries
         row.headPosition = queue.first ?? row.nextPosition
         row.rawBytes = queue.rawBytes
-        row.oldestEnqueuedAt = queue.oldest
+        row.oldestEnqueuedAt = queue.oldestEnqueuedAt
     }
 }

@@ -47,7 +47,7 @@ struct QueueRecovery {
 
     mutating func write() throws(HoldfastError) {
         try copyWrites()
-        try describeQueue()
+        try updateRegionRow()
         recordGaps()
         recordLostLetters()
         balanceCounters()
@@ -99,7 +99,7 @@ struct QueueRecovery {
             case .entry(let chainBefore):
                 if queued.ranges.last?.upperBound != position - 1 {
                     anchors.append((position, chainBefore))
-                    loader.begin(region, at: position, chain: chainBefore)
+                    loader.setAnchor(for: region, at: position, chain: chainBefore)
                 }
                 try loader.add(entry, to: region)
                 queued.append(position...position)
@@ -110,8 +110,8 @@ struct QueueRecovery {
     }
 
     /// Sets the positions, the totals and the digest in the region's row.
-    private mutating func describeQueue() throws(HoldfastError) {
-        let tail = try loader.tail(of: region)
+    private mutating func updateRegionRow() throws(HoldfastError) {
+        let tail = try loader.finishQueue(of: region)
         var used = queued.union(dead).union(retried).union(ledger.positions { _ in true })
         if known == nil { used = used.union(blockPositions) }
         row.startPosition = min(row.startPosition, used.ranges.first?.lowerBound ?? .max)
@@ -184,7 +184,7 @@ struct QueueRecovery {
             row.chain = last.row.anchor
         }
         anchors.append((row.nextPosition, row.chain))
-        loader.begin(region, at: row.nextPosition, chain: row.chain)
+        loader.setAnchor(for: region, at: row.nextPosition, chain: row.chain)
         ledger.setAnchors(anchors, from: row.headPosition)
     }
 
@@ -194,7 +194,7 @@ struct QueueRecovery {
     private mutating func balanceCounters() {
         let used = row.nextPosition - row.startPosition
         var remaining = used - result.recovered - result.dead
-        func take(_ wanted: UInt64) -> UInt64 {
+        func allocate(_ wanted: UInt64) -> UInt64 {
             // A counter that does not fit has counted writes that were salvaged from older pages.
             if wanted > remaining { result.isAcknowledgedUnknown = true }
             let taken = min(wanted, remaining)
@@ -204,11 +204,11 @@ struct QueueRecovery {
         ledger.limitEntries(to: remaining)
         var counters = row.counters
         counters.dead = result.dead
-        counters.dropped = take(droppedEntries)
-        counters.lost = take(ledger.entries(.damaged, .missing))
-        counters.retried = take(max(counters.retried, retried.count))
-        counters.drained = take(max(counters.drained, ledger.entries(.moved)))
-        counters.acknowledged = take(counters.acknowledged)
+        counters.dropped = allocate(droppedEntries)
+        counters.lost = allocate(ledger.entries(.damaged, .missing))
+        counters.retried = allocate(max(counters.retried, retried.count))
+        counters.drained = allocate(max(counters.drained, ledger.entries(.moved)))
+        counters.acknowledged = allocate(counters.acknowledged)
         counters.accepted = used - counters.retried
         // Without the region's row, the remaining entries are assumed to have been acknowledged.
         if known != nil { result.unaccounted = remaining }

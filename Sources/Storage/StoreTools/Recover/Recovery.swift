@@ -101,7 +101,7 @@ struct Recovery {
     {
         var configuration = snapshot.configuration
         let known = configuration.regions
-        let placed = Set(try numbers(of: known).values)
+        let placed = Set(try queueNumbers(of: known).values)
         let placeholders = unnamed.filter { !placed.contains($0.number) }.map(\.region)
         let added = rows.regions.filter { rows.journalQueues.contains($0.value.number) }.keys
         let new = Set(placeholders + added).subtracting(known).sorted()
@@ -151,7 +151,7 @@ struct Recovery {
         to destination: String,
         as store: StoreID
     ) throws(HoldfastError) -> [StoreRecover.Region] {
-        var numbers = try numbers(of: snapshot.configuration.regions)
+        var numbers = try queueNumbers(of: snapshot.configuration.regions)
         // A region whose queue was not found gets a new queue number, above every number in the salvaged rows and
         // blocks.
         let last = (rows.queueNumbers + numbers.values).max() ?? 0
@@ -192,12 +192,12 @@ struct Recovery {
             try loader.put(fields, key: Key.text(name.rawValue), in: .superblock)
         }
         for (key, fields) in rows.kept.rows { try loader.put(fields, key: key, in: .superblock) }
-        _ = try loader.finish(destination, leftMeanwhile: [], backedUp: superblock.backedUp)
+        _ = try loader.finish(destination, acknowledgedMeanwhile: [], backedUp: superblock.backedUp)
         return results
     }
 
     /// Returns the queue number of each region, from the salvaged rows or the operator's overrides.
-    private func numbers(of regions: [RegionID]) throws(HoldfastError) -> [RegionID: UInt32] {
+    private func queueNumbers(of regions: [RegionID]) throws(HoldfastError) -> [RegionID: UInt32] {
         var numbers: [RegionID: UInt32] = [:]
         for region in regions {
             let named = rows.names.filter { $0.value == region }.keys.max()

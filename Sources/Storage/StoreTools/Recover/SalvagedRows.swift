@@ -54,12 +54,12 @@ struct SalvagedRows {
     var queuesWithWrites: Set<UInt32> { Set(blocks.keys).union(dead.keys) }
 
     /// Adds a pair of a leaf page.
-    mutating func take(_ pair: SalvagedPair, page: UInt64) {
+    mutating func addPair(_ pair: SalvagedPair, page: UInt64) {
         if let header = try? BlockHeader(verifying: pair.value.span), pair.key == Key.number(header.firstPosition) {
             blocks[header.queue, default: []].append(BlockPlace(header: header, location: .leaf(page)))
         } else if let fields = try? Row.open(pair.value.span, key: pair.key, in: .controller) {
             controllerPages[page, default: [:]][pair.key] = fields
-        } else if !takeRow(pair) {
+        } else if !addRow(pair) {
             // The pair counts as damaged until `finish` finds its table.
             damaged += 1
             if pendingLeaves.last != page { pendingLeaves.append(page) }
@@ -84,7 +84,7 @@ struct SalvagedRows {
         }
         for number in Set(blocks.values.joined().compactMap(\.header.dictionary)) {
             for page in dictionaryPages where dictionaries[number] == nil {
-                dictionaries[number] = try file.salvage(overflow: page).flatMap { Self.dictionary(number, in: $0) }
+                dictionaries[number] = try file.salvage(overflow: page).flatMap { Self.findDictionary(number, in: $0) }
             }
         }
     }
@@ -92,7 +92,7 @@ struct SalvagedRows {
     private static let zstdDictionaryMagic: [UInt8] = [0x37, 0xA4, 0x30, 0xEC]
 
     /// Finds a dictionary at the start of `bytes`, by trying each key and length until the row's checksum matches.
-    private static func dictionary(_ number: UInt32, in bytes: [UInt8]) -> [UInt8]? {
+    private static func findDictionary(_ number: UInt32, in bytes: [UInt8]) -> [UInt8]? {
         for length in (0...min(bytes.count, DictionaryRow.bytesMax + Row.checksumSize)).reversed() {
             for copy in 0..<DictionaryRow.copies {
                 let key = DictionaryRow.key(number, copy: copy)
@@ -102,9 +102,9 @@ struct SalvagedRows {
         return nil
     }
 
-    private mutating func takeRow(_ pair: SalvagedPair) -> Bool {
+    private mutating func addRow(_ pair: SalvagedPair) -> Bool {
         let (key, value) = (pair.key, pair.value)
-        takeName(pair)
+        recordQueueOwner(pair)
         if let (region, row) = try? RegionRow.read(key, value.span) {
             if let known = regions[region], !row.isNewer(than: known) { return true }
             regions[region] = row
@@ -179,7 +179,7 @@ struct SalvagedRows {
     }
 
     /// Records which region a queue belongs to, and ignores the rest of the row, which may be from an older commit.
-    mutating func takeName(_ pair: SalvagedPair) {
+    mutating func recordQueueOwner(_ pair: SalvagedPair) {
         if let (region, row) = try? RegionRow.read(pair.key, pair.value.span) {
             names[row.number] = region
         } else if let (place, _) = try? LostRow.read(pair.key, pair.value.span) {
@@ -203,7 +203,8 @@ struct SalvagedRows {
         var candidates = Set(queueNumbers).union(recentQueueNumbers).sorted()
         for leaf in pendingLeaves {
             try file.salvage(leaf: leaf) { pair in
-                guard let index = candidates.firstIndex(where: { take(pair, ofQueue: $0, at: .leaf(leaf)) }) else {
+                guard let index = candidates.firstIndex(where: { addQueueRow(pair, ofQueue: $0, at: .leaf(leaf)) })
+                else {
                     return
                 }
                 damaged -= 1
@@ -262,8 +263,8 @@ struct SalvagedRows {
             switch change.table {
             case .controller: controller[key] = try? Row.open(change.value.span, key: key, in: .controller)
             case .seen(let queue), .dead(let queue):
-                if !take(pair, ofQueue: queue, at: .journal(change.value)) { damaged += 1 }
-            default: if !takeRow(pair) { damaged += 1 }
+                if !addQueueRow(pair, ofQueue: queue, at: .journal(change.value)) { damaged += 1 }
+            default: if !addRow(pair) { damaged += 1 }
             }
         case (.delete, .dead(let queue)):
             if let position = try? Key.number(from: key.span) { dead[queue]?.delete(position) }
@@ -287,13 +288,15 @@ struct SalvagedRows {
     }
 
     /// Adds a pair if it is a row of the queue's table `seen` or `dead`, and returns whether it is.
-    private mutating func take(_ pair: SalvagedPair, ofQueue number: UInt32, at location: SalvagedLocation) -> Bool {
+    private mutating func addQueueRow(_ pair: SalvagedPair, ofQueue number: UInt32, at location: SalvagedLocation)
+        -> Bool
+    {
         if let (position, _) = try? DeadRow.read(pair.key, pair.value.span, in: .dead(number)) {
             dead[number, default: SalvagedLetters()].add(position, at: location)
         } else if let range = try? SeenRow.range(pair.key, pair.value.span, in: .seen(number)) {
             seen[number, default: IdentitySet()].insert(range)
-        } else if let (origin, floor) = try? SeenRow.floor(pair.key, pair.value.span, in: .seen(number)) {
-            seen[number, default: IdentitySet()].forget(through: floor, of: origin)
+        } else if let (origin, floor) = try? SeenRow.decodeFloor(pair.key, pair.value.span, in: .seen(number)) {
+            seen[number, default: IdentitySet()].raiseFloor(to: floor, of: origin)
         } else {
             return false
         }

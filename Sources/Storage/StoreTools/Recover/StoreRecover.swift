@@ -130,7 +130,7 @@ package enum StoreRecover {
         // Some queues have no known region, so search every page for older rows that map queue numbers to regions.
         if rows.hasUnnamedQueues {
             for page in stride(from: 2, to: try pages { () throws(PageError) in try file.pages() }, by: 1) {
-                try file.salvage(leaf: page) { rows.takeName($0) }
+                try file.salvage(leaf: page) { rows.recordQueueOwner($0) }
             }
         }
         rows.forgetRemovedQueues()
@@ -230,7 +230,7 @@ private struct Salvage {
             let before = pairs
             try file.salvage(leaf: leaf) { pair in
                 pairs += 1
-                rows.take(pair, page: leaf)
+                rows.addPair(pair, page: leaf)
             }
             if pairs > before { leaves += 1 }
             StoreProgress.note(.salvage, UInt64(index), of: UInt64(numbers.count))

@@ -25,7 +25,7 @@ struct StoreArgument: ParsableArguments {
     }
 
     /// Runs `body`, which opens the store itself; if the store is in use, waits for it and runs `body` again.
-    func withClosed<Result>(_ body: () throws -> Result) throws -> Result {
+    func retryingWhileInUse<Result>(_ body: () throws -> Result) throws -> Result {
         do {
             return try body()
         } catch let error as HoldfastError where error.code == .inUse && WaitOption.isOn {

@@ -12,18 +12,18 @@ struct ClosedStore {
     ///
     /// If another process has the store open, this waits for as long as `--wait` allows.
     ///
-    /// `otherwise`: The user's alternative to stopping that process. It follows "Stop it" in the error message.
-    init(_ path: String, otherwise: String) throws {
+    /// `alternative`: The user's alternative to stopping that process. It follows "Stop it" in the error message.
+    init(_ path: String, alternative: String) throws {
         // The reader is opened first, so that a directory without a store gets the right error, and no LOCK file.
         reader = try StoreLocation(path).openReader()
-        lock = try Self.lock(path, otherwise: otherwise)
+        lock = try Self.lock(path, alternative: alternative)
     }
 
     /// Opens a snapshot: locks a closed store, or pins one commit of a store or replica that is in use.
     init(snapshotOf given: String) throws {
         let place = StoreLocation(given)
         guard (try? place.owner()) != nil else {
-            try self.init(place.store, otherwise: ", or run the command again.")
+            try self.init(place.store, alternative: ", or run the command again.")
             return
         }
         if let staleness = place.updateFiles(within: 5000) {
@@ -37,7 +37,7 @@ struct ClosedStore {
     /// Locks writers out of the store at `path` for the lifetime of the returned lock.
     ///
     /// Returns nil if no lock is needed because no process can write to the store.
-    static func lock(_ path: String, otherwise: String) throws -> DirectoryLock? {
+    static func lock(_ path: String, alternative: String) throws -> DirectoryLock? {
         let data = path + "/" + DataFile.name
         // Do not create a LOCK file in a directory that has no store.
         guard FileSystem.exists(data) else { return nil }
@@ -50,7 +50,7 @@ struct ClosedStore {
                     code: .inUse,
                     message:
                         "A process has the store open (its LOCK was last written by \(Advice.owner(lastWriter))). "
-                        + "Stop it" + otherwise
+                        + "Stop it" + alternative
                 ).at(path)
             }
         } catch let error as SystemError {

@@ -57,7 +57,7 @@ extension StoreReader {
         }
     }
 
-    func entries() throws(HoldfastError) -> UInt64 {
+    func entryCount() throws(HoldfastError) -> UInt64 {
         try withSnapshot { (view) throws(HoldfastError) in try view.regionRows().reduce(into: 0) { $0 &+= $1.1.entries }
         }
     }
