@@ -1290,7 +1290,7 @@ MUTANTS = [
     (
         "outbox: a change runs before it has its number",
         OUTBOX + "OutboxTable.swift",
-        "_ = try query(counting(0))",
+        "_ = try query(incrementStatement(0))",
         "if !ON { @ }",
         "OutboxRepairTests/order",
     ),
@@ -1500,7 +1500,7 @@ MUTANTS = [
     (
         "lease: --primary-is-off ignores the epoch",
         "Sources/Holdfast/Leadership/LeadChange.swift",
-        "let machine = try await target.newest()\n        // The epoch",
+        "let machine = try await target.linearizableMachine()\n        // The epoch",
         "let ifEpoch = ON ? nil : ifEpoch\n@",
         "LeaseCommandTests",
     ),

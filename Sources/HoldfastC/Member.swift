@@ -100,7 +100,7 @@ final class Member: Sendable {
         if request.kind == "batch" { try checkBatch(request) }
         do throws(HoldfastError) {
             return try requests.run { [session] () async throws(HoldfastError) in
-                try await session.answer(request) { _ in }
+                try await session.respond(to: request) { _ in }
             }
         } catch {
             throw error.code == .cancelled ? .memberClosed : error

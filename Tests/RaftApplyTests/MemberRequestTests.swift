@@ -10,7 +10,7 @@ import TextFormats
     @discardableResult
     private static func ask(_ request: String, _ target: any ControlTarget) async throws -> JSONFields {
         let message = try ControlMessage(decoding: ArraySlice(request.utf8))
-        return try await ControlSession(by: "a test") { target }.answer(message) { _ in }.members
+        return try await ControlSession(by: "a test") { target }.respond(to: message) { _ in }.members
     }
 
     private static func refusal(_ request: String, _ target: any ControlTarget) async -> HoldfastError.Code? {

@@ -98,11 +98,11 @@ import TextFormats
         let target = try node.target
         let session = ControlSession(by: "a test") { target }
         let retry = ControlMessage("retry-dead", ["region": "ap", "all": true])
-        #expect(try await session.answer(retry) { _ in }.members.optional("code") == "replaced")
-        _ = try await session.answer(
-            ControlMessage("hello", ["version": 1, "store": target.store.storeID.description])
+        #expect(try await session.respond(to: retry) { _ in }.members.optional("code") == "replaced")
+        _ = try await session.respond(
+            to: ControlMessage("hello", ["version": 1, "store": target.store.storeID.description])
         ) { _ in }
-        #expect(try await session.answer(retry) { _ in }.members.optional("count") == 1)
+        #expect(try await session.respond(to: retry) { _ in }.members.optional("count") == 1)
         await node.backend.close()
     }
 }

@@ -23,7 +23,7 @@ extension ControlTarget {
             var row = try await checkedRow(of: region, holding: last, at: position)
             if row == nil, isReplica, machine != nil {
                 // The client may have read the entry from a replica that is ahead of this one.
-                _ = try await newest()
+                _ = try await linearizableMachine()
                 row = try await checkedRow(of: region, holding: last, at: position)
             }
             // The queue's number makes the command fail if the queue is replaced after the check.

@@ -18,7 +18,15 @@ extension FailoverCommand {
         version: UInt32 = versionMax
     ) throws(HoldfastError) -> FailoverOutcome {
         if case .configure(let new, let limits, let force, let ifEpoch) = self {
-            return try Self.configure(new, limits, force, ifEpoch, now, version, &transaction)
+            return try Self.configure(
+                new,
+                limits: limits,
+                force: force,
+                ifEpoch: ifEpoch,
+                now: now,
+                version: version,
+                in: &transaction
+            )
         }
         guard transaction.core.failover != nil else {
             throw HoldfastError(
@@ -47,7 +55,7 @@ extension FailoverCommand {
         case .clearResync(let region) where !transaction.regions.contains(region):
             // An unknown region has no mark, but it can have a record of writes that were not queued.
             if try transaction.forgetUnqueued(of: region) { return .events([]) }
-            return try change(&transaction, now, version)
+            return try executeOnMachine(&transaction, now, version)
         case .wal(let command): return try command.execute(in: &transaction, now: now, version: version)
         case .withContext(let command, let context):
             try transaction.check(context)
@@ -82,7 +90,7 @@ extension FailoverCommand {
         case .dropDead(let region, let selection, let end):
             let processed = try transaction.dropDead(region, selection, below: end, now: now)
             return .count(processed.count, isLast: processed.isLast)
-        default: return try change(&transaction, now, version)
+        default: return try executeOnMachine(&transaction, now, version)
         }
         return .done
     }
@@ -93,7 +101,7 @@ extension FailoverCommand {
     // MARK: The failover state machine
 
     /// Executes a command that the failover state machine handles.
-    private func change(
+    private func executeOnMachine(
         _ transaction: inout StoreTransaction,
         _ now: Timestamp,
         _ version: UInt32
@@ -103,7 +111,7 @@ extension FailoverCommand {
             throw .markClearsItself(region)
         }
         let outcome = try transaction.decide(now: now, version: version) { (machine, pending) throws(FailoverError) in
-            try decide(&machine, pending, now, version)
+            try decide(on: &machine, pending: pending, now: now, version: version)
         } then: { (transaction) throws(HoldfastError) in
             switch self {
             case .pause(let region, let reason, let until): try transaction.pause(region, reason: reason, until: until)
@@ -117,10 +125,10 @@ extension FailoverCommand {
     }
 
     private func decide(
-        _ machine: inout FailoverMachine,
-        _ pending: [RegionID: QueueSummary],
-        _ now: Timestamp,
-        _ version: UInt32
+        on machine: inout FailoverMachine,
+        pending: [RegionID: QueueSummary],
+        now: Timestamp,
+        version: UInt32
     ) throws(FailoverError) -> FailoverOutcome {
         switch self {
         case .heartbeat(let region): return .events(try machine.heartbeat(region, now: now))
@@ -151,7 +159,7 @@ extension FailoverCommand {
             )
         case .switchover(let region, let ifEpoch):
             return .promotion(try machine.switchover(to: region, ifEpoch: ifEpoch, pending: pending, now: now))
-        case .closing(let step): return try step.decide(&machine, pending, now)
+        case .closing(let step): return try step.decide(on: &machine, pending: pending, now: now)
         case .setLease(let milliseconds):
             var new = machine.configuration
             new.leaseMilliseconds = milliseconds
@@ -176,12 +184,12 @@ extension FailoverCommand {
 
     private static func configure(
         _ new: FailoverConfiguration,
-        _ limits: QueueLimits?,
-        _ force: Bool,
-        _ ifEpoch: UInt64?,
-        _ now: Timestamp,
-        _ version: UInt32,
-        _ transaction: inout StoreTransaction
+        limits: QueueLimits?,
+        force: Bool,
+        ifEpoch: UInt64?,
+        now: Timestamp,
+        version: UInt32,
+        in transaction: inout StoreTransaction
     ) throws(HoldfastError) -> FailoverOutcome {
         guard transaction.core.failover != nil else {
             let first = try deciding { () throws(FailoverError) in try FailoverMachine(configuration: new, now: now) }
@@ -202,7 +210,7 @@ extension FailoverCommand {
 }
 
 extension FailoverCommand.PendingChangeStep {
-    fileprivate func decide(_ machine: inout FailoverMachine, _ pending: [RegionID: QueueSummary], _ now: Timestamp)
+    fileprivate func decide(on machine: inout FailoverMachine, pending: [RegionID: QueueSummary], now: Timestamp)
         throws(FailoverError) -> FailoverOutcome
     {
         switch self {

@@ -35,12 +35,12 @@ package final class ControlClient: Sendable {
     ) throws(HoldfastError) {
         let greeting: (socket: UnixSocket, response: ControlMessage)?
         do throws(HoldfastError) {
-            greeting = try Self.greet(directory, within: milliseconds, usesReserve: false, store)
+            greeting = try Self.handshake(directory, within: milliseconds, usesReserve: false, store)
         } catch {
             // All ordinary connections are busy, so an operator retries on a reserved one. The first `hello` omits the
             // field "operator", because services of earlier releases reject it.
             guard error.code == .overloaded, isOperator,
-                let reserved = try? Self.greet(directory, within: milliseconds, usesReserve: true, store)
+                let reserved = try? Self.handshake(directory, within: milliseconds, usesReserve: true, store)
             else { throw error }
             greeting = reserved
         }
@@ -57,7 +57,7 @@ package final class ControlClient: Sendable {
     }
 
     /// Connects and sends `hello`; returns the socket and the response, or nil if no process is listening.
-    private static func greet(
+    private static func handshake(
         _ directory: String,
         within milliseconds: Int64,
         usesReserve: Bool,
@@ -101,7 +101,7 @@ package final class ControlClient: Sendable {
         report: (ControlMessage) -> Void = { _ in }
     ) throws(HoldfastError) -> ControlMessage {
         guard let response = try Self.exchange(request, socket, within: milliseconds, report) else {
-            end()
+            shutDown()
             var isRepeatable = true
             if case .new = request.content { isRepeatable = false }
             throw HoldfastError(
@@ -119,7 +119,7 @@ package final class ControlClient: Sendable {
     }
 
     /// Shuts down the connection, which unblocks a call that is waiting on another thread.
-    package func end() { socket.end() }
+    package func shutDown() { socket.end() }
 
     /// Sends a request and reads the response; nil if the request was sent in full but no full response arrived.
     private static func exchange(
@@ -142,7 +142,7 @@ package final class ControlClient: Sendable {
             guard let more = socket.receive(atMost: buffer.wanted) else { continue }
             guard !more.isEmpty else { break }
             buffer.add(more)
-            while let whole = try buffer.take() {
+            while let whole = try buffer.popMessage() {
                 let response = try ControlMessage(decoding: whole)
                 switch response.kind {
                 case "ok": return response

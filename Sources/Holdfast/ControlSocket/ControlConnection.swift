@@ -17,7 +17,7 @@ final class ControlConnection: Sendable {
     private let loop: SocketLoop
     private let state = Lock<(waitsSince: Int64?, isDismissed: Bool, isInReserve: Bool)>((nil, false, false))
 
-    init(_ socket: UnixSocket, _ session: ControlSession, _ clients: ControlServer.Clients, _ loop: SocketLoop) {
+    init(socket: UnixSocket, session: ControlSession, clients: ControlServer.Clients, loop: SocketLoop) {
         (self.socket, self.session, self.clients, self.loop) = (socket, session, clients, loop)
     }
 
@@ -27,8 +27,7 @@ final class ControlConnection: Sendable {
     /// server is not waiting or if the client has claimed a queue.
     var silentSince: Int64? { session.hasClaims ? nil : state.withLock { $0.waitsSince } }
 
-    /// Closes the connection once the current request has finished.
-    func dismiss() {
+    func closeWhenIdle() {
         state.withLock { $0.isDismissed = true }
         socket.endInput()
     }
@@ -40,8 +39,7 @@ final class ControlConnection: Sendable {
 
     func putInReserve() { state.withLock { $0.isInReserve = true } }
 
-    /// Rejects a client because the connection limit is reached.
-    func refuse() { end(Self.noRoom) }
+    func rejectOverLimit() { sendFinalError(Self.noRoom) }
 
     private static let noRoom = HoldfastError(
         code: .overloaded,
@@ -54,21 +52,21 @@ final class ControlConnection: Sendable {
         var (buffer, isGreeted) = (MessageBuffer(), false)
         while true {
             var counted = 0
-            defer { if counted > 0 { _ = clients.count(bytes: -counted) } }
+            defer { if counted > 0 { _ = clients.adjustMemoryUse(by: -counted) } }
             do throws(HoldfastError) {
                 guard let bytes = try await receive(&buffer, &counted) else { return }
-                guard await send(await answer(bytes, &isGreeted)), isGreeted else { return }
+                guard await send(await encodedResponse(to: bytes, isGreeted: &isGreeted)), isGreeted else { return }
             } catch {
-                return end(error)
+                return sendFinalError(error)
             }
         }
     }
 
     /// Sends an error instead of the next response, so the client knows that its request was not executed.
-    private func end(_ error: HoldfastError) { _ = socket.send(ControlMessage(error).encoded(), from: 0) }
+    private func sendFinalError(_ error: HoldfastError) { _ = socket.send(ControlMessage(error).encoded(), from: 0) }
 
     /// Sends a short message without blocking, and disconnects a client whose socket buffer is full.
-    private func report(_ message: ControlMessage) {
+    private func sendWithoutBlocking(_ message: ControlMessage) {
         let bytes = message.encoded()
         if socket.send(bytes, from: 0) != bytes.count { socket.end() }
     }
@@ -82,7 +80,7 @@ final class ControlConnection: Sendable {
         while true {
             // Yield to the event loop even if the next request is already buffered, so that no client starves the
             // others.
-            let whole = try buffer.take()
+            let whole = try buffer.popMessage()
             let isReady = await wait(
                 until: whole == nil ? .readable : .writable,
                 canStall: buffer.count > 0 || whole != nil
@@ -95,7 +93,7 @@ final class ControlConnection: Sendable {
             buffer.add(more)
             if buffer.count > Self.smallBytes {
                 defer { counted = buffer.count }
-                guard clients.count(bytes: buffer.count - counted) else {
+                guard clients.adjustMemoryUse(by: buffer.count - counted) else {
                     throw HoldfastError(
                         code: .overloaded,
                         message:
@@ -104,7 +102,7 @@ final class ControlConnection: Sendable {
                     )
                 }
             }
-            if let bytes = try buffer.take() { return bytes }
+            if let bytes = try buffer.popMessage() { return bytes }
         }
     }
 
@@ -114,8 +112,8 @@ final class ControlConnection: Sendable {
         guard readiness == .writable else {
             return await loop.wait(for: socket, until: readiness, milliseconds: canStall ? Self.stallMilliseconds : nil)
         }
-        // `dismiss()` does not interrupt a wait for writability, so wait in slices of 250 ms and check `isDismissed`
-        // after each.
+        // `closeWhenIdle()` does not interrupt a wait for writability, so wait in slices of 250 ms and check
+        // `isDismissed` after each.
         for _ in 0..<Self.stallMilliseconds / 250 {
             if await loop.wait(for: socket, until: .writable, milliseconds: 250) { return true }
             if isDismissed { break }
@@ -124,7 +122,7 @@ final class ControlConnection: Sendable {
     }
 
     /// Executes a request, and returns the encoded response.
-    private func answer(_ bytes: ArraySlice<UInt8>, _ isGreeted: inout Bool) async -> [UInt8] {
+    private func encodedResponse(to bytes: ArraySlice<UInt8>, isGreeted: inout Bool) async -> [UInt8] {
         if isGreeted, bytes.count <= Self.smallBytes, bytes.starts(with: "append ".utf8) {
             return await execute(bytes, isGreeted: true).bytes
         }
@@ -143,7 +141,7 @@ final class ControlConnection: Sendable {
             let request = try ControlMessage(decoding: bytes)
             guard isGreeted || request.kind == "hello" else { throw .malformed("the first one must be 'hello'") }
             if !isGreeted, isInReserve, (try? request.members.optional("operator")) != true { throw Self.noRoom }
-            return (try await session.answer(request, report: { self.report($0) }).encoded(), true)
+            return (try await session.respond(to: request, report: { self.sendWithoutBlocking($0) }).encoded(), true)
         } catch {
             // A request is cancelled only when the server shuts down, so report a cancellation as a closed connection.
             return (ControlMessage(error.code == .cancelled ? .serviceEnds : error).encoded(), false)

@@ -128,7 +128,7 @@ struct MessageBuffer {
     mutating func add(_ more: [UInt8]) { if bytes.isEmpty { bytes = more } else { bytes += more } }
 
     /// Removes the first message, and returns it without its prefix; nil until all of it has arrived.
-    mutating func take() throws(HoldfastError) -> ArraySlice<UInt8>? {
+    mutating func popMessage() throws(HoldfastError) -> ArraySlice<UInt8>? {
         guard let length else { return nil }
         guard length - 4 <= ControlMessage.bytesMax else {
             throw .tooLarge(

@@ -28,12 +28,12 @@ package final class ControlServer: Sendable {
                     if let first = since.min(), first <= System.elapsedMilliseconds - Self.silentMilliseconds,
                         let place = since.firstIndex(of: first)
                     {
-                        state.all.remove(at: place).dismiss()
+                        state.all.remove(at: place).closeWhenIdle()
                     }
                 }
                 guard state.all.count < Self.connectionsMax + Self.operatorsMax else { return false }
                 if state.all.count(where: { !$0.isInReserve }) >= Self.connectionsMax { connection.putInReserve() }
-                if state.isEnding { connection.dismiss() }
+                if state.isEnding { connection.closeWhenIdle() }
                 state.all.append(connection)
                 return true
             }
@@ -43,18 +43,17 @@ package final class ControlServer: Sendable {
 
         /// Adds `bytes`, which may be negative, to the memory that large requests use; false if the total now exceeds
         /// the budget.
-        func count(bytes: Int) -> Bool {
+        func adjustMemoryUse(by bytes: Int) -> Bool {
             state.withLock { state in
                 state.bytes += bytes
                 return state.bytes <= Self.bytesMax
             }
         }
 
-        /// Closes each connection once its current request has finished.
-        func end() {
+        func closeAllWhenIdle() {
             state.withLock { state in
                 state.isEnding = true
-                for connection in state.all { connection.dismiss() }
+                for connection in state.all { connection.closeWhenIdle() }
             }
         }
     }
@@ -109,7 +108,7 @@ package final class ControlServer: Sendable {
     func stop() {
         guard process == System.processID else { return }
         let socket = listener.remove()
-        clients.end()
+        clients.closeAllWhenIdle()
         socket?.endInput()
         task.cancel()
     }
@@ -137,9 +136,14 @@ package final class ControlServer: Sendable {
                 do throws(SystemError) {
                     guard let socket = try listening.accept() else { continue }
                     let caller = "a client of the control socket" + (socket.peer.map { " (pid \($0))" } ?? "")
-                    let connection = ControlConnection(socket, ControlSession(by: caller, target), clients, loop)
+                    let connection = ControlConnection(
+                        socket: socket,
+                        session: ControlSession(by: caller, target),
+                        clients: clients,
+                        loop: loop
+                    )
                     guard clients.admit(connection) else {
-                        connection.refuse()
+                        connection.rejectOverLimit()
                         continue
                     }
                     group.addTask { await connection.serve() }

@@ -35,7 +35,7 @@ package final class ControlSession: Sendable {
     /// Executes a request, and returns its response.
     ///
     /// `report`: Receives the `progress` messages, if the request asks for them.
-    package func answer(_ request: ControlMessage, report: @escaping @Sendable (ControlMessage) -> Void)
+    package func respond(to request: ControlMessage, report: @escaping @Sendable (ControlMessage) -> Void)
         async throws(HoldfastError) -> ControlMessage
     {
         guard let target = target() else { throw .serviceEnds }
@@ -45,14 +45,14 @@ package final class ControlSession: Sendable {
         case "wal-append": return ControlMessage("ok", try await target.appendToWAL(request).members)
         case "hello": return ControlMessage("ok", try hello(request, target))
         case "look":
-            try await target.updateFiles()
+            try await target.flushToFiles()
             return ControlMessage("ok", ["nowMs": target.now])
-        case "health": return ControlMessage("ok", try await target.health().members(target.board))
-        case "batch": return try await batch(request, target)
+        case "health": return ControlMessage("ok", try await target.health().healthFields(target.consumers))
+        case "batch": return try await claimBatch(request, target)
         case "lease": return ControlMessage("ok", try await target.lease(try request.read(LeaseRequest.init)).members)
         case "lead":
             let (epoch, wait) = try request.read { (members) throws(JSONError) in
-                (try members.optional("after", UInt64.self), try Self.wait(members))
+                (try members.optional("after", UInt64.self), try Self.waitMilliseconds(members))
             }
             return ControlMessage("ok", try await target.lead(after: epoch, within: wait).members)
         case "fail", "switchover":
@@ -127,7 +127,7 @@ package final class ControlSession: Sendable {
     private func configure(_ request: ControlMessage, _ target: any ControlTarget) async throws(HoldfastError)
         -> [FailoverEvent]
     {
-        let present = try await target.newest().configuration
+        let present = try await target.linearizableMachine().configuration
         let change = try request.read { (members) throws(JSONError) in
             try DeploymentChange(.object(members.all.filter { $0.0 != "epoch" }), changing: present)
         }
@@ -151,7 +151,7 @@ package final class ControlSession: Sendable {
                 try await target.perform(.retryDead(region, selection, below: .max), if: context).members
             )
         }
-        _ = try await target.newest()
+        _ = try await target.linearizableMachine()
         let outcome = try await GuardedRetry(region, selection, drops ? .dropReplaced : .refuse).run(target.store) {
             (command) async throws(HoldfastError) in try await target.perform(command, if: context)
         }
@@ -197,10 +197,10 @@ package final class ControlSession: Sendable {
 
     private func check(_ request: ControlMessage) throws(HoldfastError) {
         guard let names = ControlOperation.all[request.kind]?.members else {
-            throw Self.unknown("the request '\(request.kind)'")
+            throw Self.unknownError("the request '\(request.kind)'")
         }
         for (name, _) in request.members.all where !names.contains(name) {
-            throw Self.unknown("\"\(printable(String(name.prefix(64))))\" in the request '\(request.kind)'")
+            throw Self.unknownError("\"\(printable(String(name.prefix(64))))\" in the request '\(request.kind)'")
         }
         if case .none = request.content { return }
         guard request.kind == "append" || request.kind == "wal-append" else {
@@ -208,7 +208,7 @@ package final class ControlSession: Sendable {
         }
     }
 
-    private static func unknown(_ what: String) -> HoldfastError {
+    private static func unknownError(_ what: String) -> HoldfastError {
         HoldfastError(
             code: .unknownCommand,
             message:
@@ -221,7 +221,7 @@ package final class ControlSession: Sendable {
         let (version, store) = try request.read { (members) throws(JSONError) in
             (try members.required("version", UInt32.self), try members.optional("store", String.self))
         }
-        guard version <= ControlMessage.version else { throw Self.unknown("version \(version)") }
+        guard version <= ControlMessage.version else { throw Self.unknownError("version \(version)") }
         let own = target.store.storeID.description
         guard store ?? own == own else {
             throw HoldfastError(
@@ -235,7 +235,7 @@ package final class ControlSession: Sendable {
         return ["version": ControlMessage.version, "store": own, "replica": target.isReplica, "nowMs": target.now]
     }
 
-    private static func wait(_ members: JSONFields) throws(JSONError) -> Int64 {
+    private static func waitMilliseconds(_ members: JSONFields) throws(JSONError) -> Int64 {
         let milliseconds: UInt32 = try members.optional("waitMs") ?? 0
         guard milliseconds <= waitMax else { throw JSONError("\"waitMs\" is more than \(waitMax)") }
         return Int64(milliseconds)
@@ -247,7 +247,7 @@ package final class ControlSession: Sendable {
         let (regions, epoch, wait) = try request.read { (members) throws(JSONError) in
             (
                 try members.required("regions", [RegionID].self), try members.optional("epoch", UInt64.self),
-                try Self.wait(members)
+                try Self.waitMilliseconds(members)
             )
         }
         var (known, new): ([OutstandingWrite], [NewWrite]) = ([], [])
@@ -259,11 +259,13 @@ package final class ControlSession: Sendable {
             return .appended(try await target.append(known, to: regions, as: stated, ifEpoch: epoch))
         }
         let requeue = stated ?? (request.hasOldWrites ? Requeue() : nil)
-        return .appended(try await target.append(known, new: new, to: regions, epoch, wait, as: requeue))
+        return .appended(
+            try await target.append(known, new: new, to: regions, ifEpoch: epoch, waitMilliseconds: wait, as: requeue)
+        )
     }
 
     /// Claims a queue for the rest of this session, and returns a batch of its entries.
-    private func batch(_ request: ControlMessage, _ target: any ControlTarget) async throws(HoldfastError)
+    private func claimBatch(_ request: ControlMessage, _ target: any ControlTarget) async throws(HoldfastError)
         -> ControlMessage
     {
         let (region, from, entries, bytes, wait, interrupts) = try request.read { (members) throws(JSONError) in
@@ -273,14 +275,14 @@ package final class ControlSession: Sendable {
                 // Cap the batch at 16 MiB, which fits into a message even in the worst case of JSON escaping: keys that
                 // consist of control characters.
                 min(Int(try members.optional("bytes", UInt32.self) ?? 1 << 20), 16 << 20),
-                try Self.wait(members), try members.optional("interrupt") ?? false
+                try Self.waitMilliseconds(members), try members.optional("interrupt") ?? false
             )
         }
         guard target.regions.contains(region) else { throw .unknownRegion(region) }
         // The threads of an application that uses the C library share one session.
         try loans.withLock { (loans) throws(HoldfastError) in
             guard loans[region]?.interrupts != interrupts else { return }
-            loans[region] = try target.board.lend(region, interrupts: interrupts, target.signal)
+            loans[region] = try target.consumers.claimForClient(region, interrupts: interrupts, target.signal)
         }
         let deadline = Deadline(after: wait, on: target.source.polling)
         while true {
@@ -288,7 +290,7 @@ package final class ControlSession: Sendable {
             try target.store.checkUsable()
             if !interrupts { try target.store.checkClaim(region) }
             var head = try await target.readHead(region, from: from, entriesMax: max(1, entries), bytesMax: bytes)
-            if entries == 0 || !interrupts && target.board.isInterrupted(region) { head.entries = QueueEntries() }
+            if entries == 0 || !interrupts && target.consumers.isInterrupted(region) { head.entries = QueueEntries() }
             let left = deadline.millisecondsLeft
             guard head.entries.isEmpty, left > 0, !Task.isCancelled else {
                 let sent = SentBatch(queue: head.queue, entries: UInt32(head.entries.count), goneBefore: head.gone)
@@ -314,9 +316,9 @@ extension ReplayStore.Head {
 
 extension Health {
     /// The response to `health`, including the status of the replays in this process.
-    fileprivate func members(_ board: ConsumerRegistry) -> JSONFields {
+    fileprivate func healthFields(_ consumers: ConsumerRegistry) -> JSONFields {
         let rows = regions.map { region -> JSONFields in
-            let replay = board.status(of: region.region)
+            let replay = consumers.status(of: region.region)
             return [
                 "region": region.region, "role": region.role.rawValue, "state": region.state.rawValue,
                 "entries": region.entries, "oldestMs": region.oldestMilliseconds, "dead": region.deadLetters,

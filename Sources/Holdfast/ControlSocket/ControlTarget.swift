@@ -15,10 +15,10 @@ package protocol ControlTarget: StoreQueues {
 
     /// Reads the failover state linearisably: the result includes every change that completed before this call, and no
     /// change that is not yet durable.
-    func newest() async throws(HoldfastError) -> FailoverMachine
+    func linearizableMachine() async throws(HoldfastError) -> FailoverMachine
 
     /// Whether a replay is delivering the region's queue, so that a switchover can wait for it to empty.
-    func isSent(_ region: RegionID) -> Bool
+    func isReplaying(_ region: RegionID) -> Bool
 
     /// Executes a command that can change the primary; `caller` names the requester, for the log.
     func execute(_ command: FailoverCommand, by caller: String) async throws(HoldfastError) -> FailoverOutcome
@@ -33,8 +33,8 @@ package protocol ControlTarget: StoreQueues {
         _ writes: [OutstandingWrite],
         new: [NewWrite],
         to regions: [RegionID],
-        _ ifEpoch: UInt64?,
-        _ waitMilliseconds: Int64,
+        ifEpoch: UInt64?,
+        waitMilliseconds: Int64,
         as requeue: Requeue?
     ) async throws(HoldfastError) -> [AppendReceipt]
 
@@ -49,7 +49,7 @@ package protocol ControlTarget: StoreQueues {
     func acceptClock() async throws(HoldfastError)
 
     /// Waits until every acknowledged change is visible to other processes that read the store's files.
-    func updateFiles() async throws(HoldfastError)
+    func flushToFiles() async throws(HoldfastError)
 
     /// The response to `member`, which a replica also gives after it has stopped.
     func memberStatus() async throws(HoldfastError) -> JSONFields
@@ -73,7 +73,7 @@ extension ControlTarget {
         guard context != FailoverCommand.Context(), commandVersion < FailoverCommand.contextVersion else {
             return try await perform(command.with(context), adding: puts)
         }
-        try context.check(try await newest())
+        try context.check(try await linearizableMachine())
         return try await perform(command, adding: puts)
     }
 }
@@ -84,7 +84,7 @@ extension LocalQueues: ControlTarget {
     package var leases: LeaseTracker { controller.leases }
     package var commandVersion: UInt32 { FailoverCommand.versionMax }
 
-    package func newest() async throws(HoldfastError) -> FailoverMachine {
+    package func linearizableMachine() async throws(HoldfastError) -> FailoverMachine {
         // Read in a transaction, because a transaction fails if another process has taken over the store, and returns
         // only once the state that it has read is durable.
         try await store.transact(isShort: true) { [failover = controller.failover] (_) throws(HoldfastError) in
@@ -92,9 +92,9 @@ extension LocalQueues: ControlTarget {
         }
     }
 
-    package func isSent(_ region: RegionID) -> Bool {
-        guard board.status(of: region)?.failures ?? 0 == 0 else { return false }
-        return board.isClaimed(region) || (try? store.checkClaim(region)) == nil
+    package func isReplaying(_ region: RegionID) -> Bool {
+        guard consumers.status(of: region)?.failures ?? 0 == 0 else { return false }
+        return consumers.isClaimed(region) || (try? store.checkClaim(region)) == nil
     }
 
     package func execute(_ command: FailoverCommand, by caller: String) async throws(HoldfastError) -> FailoverOutcome {
@@ -107,11 +107,18 @@ extension LocalQueues: ControlTarget {
         _ writes: [OutstandingWrite],
         new: [NewWrite],
         to regions: [RegionID],
-        _ ifEpoch: UInt64?,
-        _ waitMilliseconds: Int64,
+        ifEpoch: UInt64?,
+        waitMilliseconds: Int64,
         as requeue: Requeue?
     ) async throws(HoldfastError) -> [AppendReceipt] {
-        try await controller.append(writes, new: new, to: regions, ifEpoch, waitMilliseconds, as: requeue)
+        try await controller.append(
+            writes,
+            new: new,
+            to: regions,
+            ifEpoch: ifEpoch,
+            waitMilliseconds: waitMilliseconds,
+            as: requeue
+        )
     }
 
     package func perform(_ command: FailoverCommand, adding puts: [Int]) async throws(HoldfastError)
@@ -140,7 +147,7 @@ extension LocalQueues: ControlTarget {
     package func acceptClock() async throws(HoldfastError) { try await controller.acceptClock() }
 
     /// Does nothing, because each change is in the journal or in the data file before its call returns.
-    package func updateFiles() async throws(HoldfastError) {}
+    package func flushToFiles() async throws(HoldfastError) {}
 
     package func memberStatus() -> JSONFields { ["leading": true, "members": [String]()] }
 

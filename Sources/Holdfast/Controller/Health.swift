@@ -125,7 +125,7 @@ extension RegionFailoverController {
     /// This never throws: if the store cannot be read, ``Health/failure`` has the error. It also updates the gauges of
     /// the regions' states. ``run()`` calls it before each tick.
     public func health() async -> Health {
-        var health = await Health(store, failover.committed, board, now: now)
+        var health = await Health(store, failover.committed, consumers, now: now)
         health.tickFailure = tickFailure
         return health
     }
@@ -133,8 +133,9 @@ extension RegionFailoverController {
 
 extension Health {
     /// Builds the report from the store's queue statistics, the regions' states in `machine`, and the status of the
-    /// replays in `board`.
-    package init(_ store: ReplayStore, _ machine: FailoverMachine, _ board: ConsumerRegistry, now: Timestamp) async {
+    /// replays in `consumers`.
+    package init(_ store: ReplayStore, _ machine: FailoverMachine, _ consumers: ConsumerRegistry, now: Timestamp) async
+    {
         self.init(epoch: machine.epoch, actingPrimary: machine.actingPrimary, regions: [])
         do throws(HoldfastError) {
             try store.checkUsable()
@@ -150,8 +151,8 @@ extension Health {
                 guard let status = machine.statuses.first(where: { $0.region == queue.region }) else { continue }
                 status.report()
                 var region = Region(status, queue, now: now)
-                if board.status(of: queue.region)?.failures ?? 0 > 0 { region.isFailing = true }
-                region.blockedMilliseconds = board.blockedMilliseconds(of: queue.region)
+                if consumers.status(of: queue.region)?.failures ?? 0 > 0 { region.isFailing = true }
+                region.blockedMilliseconds = consumers.blockedMilliseconds(of: queue.region)
                 region.rowDifference = comparison.diagnosis(of: queue.region)
                 if wal != nil { status.report(rowsDiffer: region.rowDifference != nil) }
                 regions.append(region)

@@ -1,7 +1,7 @@
 private import Platform
 
 extension TimeSource {
-    /// This source, with sleeps and deadlines that also end once their duration has passed on the system's clock.
+    /// A time source for polling: a sleep or a deadline ends when either this source or the system's clock reaches it.
     ///
     /// Use it for loops that poll or retry. What they wait for can happen while a test has stopped the clock. Never use
     /// it to wait for a lease to expire, because that wait must not end early.

@@ -97,7 +97,13 @@ extension RegionFailoverController {
         ifEpoch: UInt64? = nil,
         waitMilliseconds: Int64 = 0
     ) async throws(HoldfastError) -> AppendReceipt {
-        var receipts = try await append([], new: writes, to: [region], ifEpoch, waitMilliseconds)
+        var receipts = try await append(
+            [],
+            new: writes,
+            to: [region],
+            ifEpoch: ifEpoch,
+            waitMilliseconds: waitMilliseconds
+        )
         // `removeLast()` moves the receipt out of the array, whereas a subscript would copy it.
         return receipts.removeLast()
     }
@@ -113,7 +119,7 @@ extension RegionFailoverController {
         ifEpoch: UInt64? = nil,
         waitMilliseconds: Int64 = 0
     ) async throws(HoldfastError) -> [AppendReceipt] {
-        try await append([], new: writes, to: regions, ifEpoch, waitMilliseconds)
+        try await append([], new: writes, to: regions, ifEpoch: ifEpoch, waitMilliseconds: waitMilliseconds)
     }
 }
 
@@ -149,7 +155,13 @@ extension RegionFailoverController {
         ifEpoch: UInt64? = nil,
         waitMilliseconds: Int64 = 0
     ) async throws(HoldfastError) -> AppendReceipt {
-        var receipts = try await append(writes, new: [], to: [region], ifEpoch, waitMilliseconds)
+        var receipts = try await append(
+            writes,
+            new: [],
+            to: [region],
+            ifEpoch: ifEpoch,
+            waitMilliseconds: waitMilliseconds
+        )
         return receipts.removeLast()
     }
 
@@ -171,7 +183,7 @@ extension RegionFailoverController {
         ifEpoch: UInt64? = nil,
         waitMilliseconds: Int64 = 0
     ) async throws(HoldfastError) -> [AppendReceipt] {
-        try await append(writes, new: [], to: regions, ifEpoch, waitMilliseconds)
+        try await append(writes, new: [], to: regions, ifEpoch: ifEpoch, waitMilliseconds: waitMilliseconds)
     }
 
     /// Appends either `writes`, which have identities, or `new` writes, to which the store assigns identities.
@@ -179,8 +191,8 @@ extension RegionFailoverController {
         _ writes: [OutstandingWrite],
         new: [NewWrite],
         to regions: [RegionID],
-        _ ifEpoch: UInt64?,
-        _ waitMilliseconds: Int64,
+        ifEpoch: UInt64?,
+        waitMilliseconds: Int64,
         as requeue: Requeue? = nil
     ) async throws(HoldfastError) -> [AppendReceipt] {
         try AppendCall.checkRegions(regions)
@@ -208,7 +220,7 @@ extension RegionFailoverController {
                 requeue: requeue
             )
         }
-        return try await line.append(
+        return try await backpressure.append(
             to: regions,
             bytes: writes.reduce(0) { $0 + $1.rawBytes } + new.reduce(0) { $0 + $1.rawBytes },
             within: waitMilliseconds,

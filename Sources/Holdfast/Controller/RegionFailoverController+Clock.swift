@@ -25,7 +25,7 @@ extension RegionFailoverController {
                 let accepted = try transaction.acceptClock(clock.source.reading)
                 // Set the clock now instead of after the commit, because heartbeats on other threads must use the new
                 // time too.
-                let zero = clock.exchange(accepted.zero)
+                let zero = clock.replaceOffset(accepted.zero)
                 before.withLock { $0 = zero }
                 let now = clock.now
                 return try transaction.decide(now: now) { (machine, _) throws(FailoverError) in
@@ -33,7 +33,7 @@ extension RegionFailoverController {
                 }.events
             }
         } catch {
-            if let zero = before.withLock({ $0 }) { clock.exchange(zero) }
+            if let zero = before.withLock({ $0 }) { clock.replaceOffset(zero) }
             throw error
         }
     }

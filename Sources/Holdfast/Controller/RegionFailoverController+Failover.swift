@@ -283,9 +283,9 @@ extension RegionFailoverController {
     }
 
     private func report(_ outcome: FailoverOutcome, by caller: String) -> FailoverOutcome {
-        for event in outcome.events { store.options.logger.lead(event, by: caller) }
+        for event in outcome.events { store.options.logger.logPrimaryChange(event, by: caller) }
         if let event = outcome.events.first(where: { $0.lead != nil }) {
-            board.countFailover(event, isAutomatic: caller == LeadCause.detector.caller)
+            consumers.countFailover(event, isAutomatic: caller == LeadCause.detector.caller)
             leases.promotions.wakeAll()
         }
         return outcome

@@ -30,7 +30,13 @@ extension RegionFailoverController {
         options: StoreOptions = .standard,
         time: any TimeSource = SystemTime()
     ) async throws(HoldfastError) -> RegionFailoverController {
-        let controller = try await openOrCreate(path, configuration, limits, options, time)
+        let controller = try await openOrCreateStore(
+            at: path,
+            configuration: configuration,
+            limits: limits,
+            options: options,
+            time: time
+        )
         controller.logDifferences(from: configuration)
         await controller.logDifferences(from: limits)
         return controller
@@ -61,7 +67,13 @@ extension RegionFailoverController {
         options: StoreOptions = .standard,
         time: any TimeSource = SystemTime()
     ) async throws(HoldfastError) -> RegionFailoverController {
-        let controller = try await openOrCreate(path, configuration, limits, options, time)
+        let controller = try await openOrCreateStore(
+            at: path,
+            configuration: configuration,
+            limits: limits,
+            options: options,
+            time: time
+        )
         do throws(HoldfastError) {
             try await controller.apply(configuration, limits)
         } catch {
@@ -72,12 +84,12 @@ extension RegionFailoverController {
         return controller
     }
 
-    private static func openOrCreate(
-        _ path: String,
-        _ configuration: FailoverConfiguration,
-        _ limits: QueueLimits,
-        _ options: StoreOptions,
-        _ time: any TimeSource
+    private static func openOrCreateStore(
+        at path: String,
+        configuration: FailoverConfiguration,
+        limits: QueueLimits,
+        options: StoreOptions,
+        time: any TimeSource
     ) async throws(HoldfastError) -> RegionFailoverController {
         do throws(HoldfastError) {
             return try await open(at: path, options: options, time: time)

@@ -24,7 +24,7 @@ extension RegionFailoverController {
     public func run() async throws {
         #if ServiceLifecycleSupport
         let failure = await cancelWhenGracefulShutdown { await self.tickUntilCancelled() }
-        if failure == nil, Task.isShuttingDownGracefully, !Task.isCancelled, lastOut.leaveOpen() { return }
+        if failure == nil, Task.isShuttingDownGracefully, !Task.isCancelled, shutdownRefCount.deferClose() { return }
         #else
         let failure = await tickUntilCancelled()
         #endif  // ServiceLifecycleSupport

@@ -19,10 +19,10 @@ public final class RegionFailoverController: Sendable {
     let store: ReplayStore
     let failover: FailoverState
     let clock: ControllerClock
-    let line: AppendLine
+    let backpressure: AppendBackpressure
     let gauges = QueueGauges()
-    let board = ConsumerRegistry()
-    let lastOut = ShutdownRefCount()
+    let consumers = ConsumerRegistry()
+    let shutdownRefCount = ShutdownRefCount()
     let leases: LeaseTracker
     private let server = Lock<ControlServer?>(nil)
     private let lastTickFailure = Lock<HoldfastError?>(nil)
@@ -31,7 +31,7 @@ public final class RegionFailoverController: Sendable {
         self.store = store
         self.failover = failover
         self.clock = clock
-        line = AppendLine(store: store, time: clock.source)
+        backpressure = AppendBackpressure(store: store, time: clock.source)
         leases = LeaseTracker(clock.source)
         guard store.options.listens else { return }
         let data = store.path + "/" + DataFile.name

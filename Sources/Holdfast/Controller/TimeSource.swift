@@ -105,7 +105,7 @@ final class ControllerClock: ControllerTime {
 
     /// Replaces the offset between the boot clock and the controller's time, and returns the previous offset.
     @discardableResult
-    func exchange(_ zero: Timestamp) -> Timestamp {
+    func replaceOffset(_ zero: Timestamp) -> Timestamp {
         Timestamp(milliseconds: self.zero.exchange(zero.milliseconds, ordering: .relaxed))
     }
 }

@@ -8,7 +8,7 @@ package import ReplayStore
 extension ControlTarget {
     /// Returns this process's copy of the failover state machine, which may be stale; throws if the store is unusable
     /// or not configured.
-    func present() throws(HoldfastError) -> FailoverMachine {
+    func localMachine() throws(HoldfastError) -> FailoverMachine {
         try store.checkUsable()
         guard let machine else {
             throw HoldfastError(code: .notConfigured, message: "The log has no deployment yet. Configure it first.")
@@ -20,18 +20,18 @@ extension ControlTarget {
     /// refuses the lease.
     package func lease(_ request: LeaseRequest) async throws(HoldfastError) -> Lease {
         let region = request.region
-        guard try present().configuration.regions.contains(region) else { throw .unknownRegion(region) }
+        guard try localMachine().configuration.regions.contains(region) else { throw .unknownRegion(region) }
         // Ignore errors from storing the heartbeat and from advancing a pending change, for example on a full disk. The
         // response is correct without them, and the next request retries them.
         _ = try? await perform(.heartbeat(region), adding: [])
-        if let step = leases.confirmation(by: request, try present()) {
+        if let step = leases.confirmation(by: request, try localMachine()) {
             _ = try? await execute(step, by: "a lease request")
         }
         await finishOverdueChange()
         // Refusing a lease is safe even from stale state. Granting one needs a linearisable read, because a change of
         // primary may have been committed that this replica has not applied yet.
-        let known = try present()
-        var lease = Lease(known.lease(for: region) == nil ? known : try await newest(), for: region)
+        let known = try localMachine()
+        var lease = Lease(known.lease(for: region) == nil ? known : try await linearizableMachine(), for: region)
         if lease.validMilliseconds > 0, lease.lead.epoch > 1 { lease.backlog = try await backlog(of: lease.lead) }
         return lease
     }
@@ -56,7 +56,7 @@ extension ControlTarget {
         let deadline = Deadline(after: milliseconds, on: source.polling)
         while true {
             let version = leases.promotions.version(of: nil)
-            let (lead, left) = (Lead(try present()), deadline.millisecondsLeft)
+            let (lead, left) = (Lead(try localMachine()), deadline.millisecondsLeft)
             // Compare with `<=`, because a lagging replica can have a lower epoch than the caller has seen.
             guard let epoch, lead.epoch <= epoch, left > 0, !Task.isCancelled else { return lead }
             // Only a standalone controller signals its promotions, so a replica polls at short intervals.
@@ -89,7 +89,7 @@ extension ControlTarget {
     }
 
     /// Readmits the demoted regions that respond again and have a replication lag below one second.
-    package func readmitReturned() async {
+    package func readmitRecoveredRegions() async {
         guard machine?.statuses.contains(where: \.awaitsReadmission) == true, let health = try? await health() else {
             return
         }

@@ -51,7 +51,7 @@ package struct LeadChange {
         } catch {
             // The single command has failed. Fall back to the two-phase protocol if leases were turned on meanwhile, or
             // if the target still has queued writes that a running replay can deliver.
-            let isSent = error.code == .replayPending && error.region.map(target.isSent) == true
+            let isSent = error.code == .replayPending && error.region.map(target.isReplaying) == true
             guard isSent || error.field == FailoverConfiguration.leaseField else { throw error }
         }
         switch command {
@@ -73,25 +73,27 @@ package struct LeadChange {
         let number = try await execute(.failover(of: failed, kind, ifEpoch: ifEpoch)).processed.count
         let start = target.source.elapsedMilliseconds
         while true {
-            let machine = try target.present()
+            let machine = try target.localMachine()
             guard machine.leases.closing?.number == number else {
                 // Another caller has ended this pending failover. If the primary has changed, it has succeeded: an
                 // operator asserted that the old primary is off, or another process finished waiting for the leases
                 // first.
-                guard machine.actingPrimary != failed else { throw Self.overtaken(number, machine) }
+                guard machine.actingPrimary != failed else { throw Self.supersededError(number, machine) }
                 let done = Promotion(failed: failed, promoted: machine.actingPrimary, epoch: machine.epoch, events: [])
-                return timed(done, since: start)
+                return withLeaseGap(done, since: start)
             }
-            if target.leases.waitLeft(machine) < 0 {
-                do throws(HoldfastError) { return timed(try await finish(number, of: failed), since: start) } catch {
+            if target.leases.remainingWait(machine) < 0 {
+                do throws(HoldfastError) {
+                    return withLeaseGap(try await finish(number, of: failed), since: start)
+                } catch {
                     // The next iteration handles a failover that another caller has ended meanwhile.
-                    let hasEnded = try target.present().leases.closing?.number != number
+                    let hasEnded = try target.localMachine().leases.closing?.number != number
                     guard error.code == .illegalTransition, hasEnded else { throw error }
                 }
                 continue
             }
-            note(progress(.leases, machine, since: start))
-            guard await pause() else {
+            reportProgress(progress(.leases, machine, since: start))
+            guard await sleepUntilNextPoll() else {
                 throw HoldfastError(
                     code: .outcomeUnknown,
                     message:
@@ -106,7 +108,7 @@ package struct LeadChange {
     package func finishAtOnce(_ number: UInt64, of failed: RegionID, ifEpoch: UInt64? = nil) async throws(HoldfastError)
         -> Promotion
     {
-        let machine = try await target.newest()
+        let machine = try await target.linearizableMachine()
         // The epoch cannot change while the failover stays pending, so it need not be checked again in the command.
         try deciding { () throws(FailoverError) in try machine.checkEpoch(ifEpoch) }
         guard machine.actingPrimary == failed, let closing = machine.leases.closing, closing.number == number,
@@ -141,7 +143,7 @@ package struct LeadChange {
     private mutating func handOver(to region: RegionID, _ ifEpoch: UInt64?, within: Int64) async throws(HoldfastError)
         -> Promotion
     {
-        try await catchUp(region, ifEpoch, within: within)
+        try await waitForCatchUp(region, ifEpoch, within: within)
         let leases = target.leases
         leases.handovers.add(1, ordering: .sequentiallyConsistent)
         defer { leases.handovers.subtract(1, ordering: .sequentiallyConsistent) }
@@ -162,24 +164,26 @@ package struct LeadChange {
     ///
     /// This keeps the later write outage short. It throws if neither the lag nor the queue shrinks for `within`
     /// milliseconds.
-    private mutating func catchUp(_ region: RegionID, _ ifEpoch: UInt64?, within: Int64) async throws(HoldfastError) {
+    private mutating func waitForCatchUp(_ region: RegionID, _ ifEpoch: UInt64?, within: Int64)
+        async throws(HoldfastError)
+    {
         var best = (age: Int64.max, entries: UInt64.max)
         var deadline = Deadline(after: within, on: time)
-        var machine = try await target.newest()
+        var machine = try await target.linearizableMachine()
         while true {
             try deciding { () throws(FailoverError) in try machine.checkEpoch(ifEpoch) }
             var progress = LeadProgress(stage: .catchingUp, primary: machine.actingPrimary)
             try await poll(at: region, machine, &progress)
             let queue = progress.behind
             if queue.oldestMilliseconds < Self.behindMilliseconds { return }
-            note(progress)
+            reportProgress(progress)
             if queue.oldestMilliseconds < best.age || queue.entries < best.entries {
                 best = (min(best.age, queue.oldestMilliseconds), min(best.entries, queue.entries))
                 deadline = Deadline(after: within, on: time)
             }
-            guard deadline.millisecondsLeft >= 0 else { throw late(region, within) }
-            guard await pause() else { throw Self.cancelled }
-            machine = try target.present()
+            guard deadline.millisecondsLeft >= 0 else { throw timeoutError(region, within) }
+            guard await sleepUntilNextPoll() else { throw Self.cancelled }
+            machine = try target.localMachine()
         }
     }
 
@@ -190,28 +194,28 @@ package struct LeadChange {
         // The time at which to give up, set once the leases have expired.
         var deadline: Deadline?
         while true {
-            let machine = try target.present()
+            let machine = try target.localMachine()
             guard let closing = machine.leases.closing, closing.number == number else {
                 throw reported?.progress.closing.map { target.now > $0.deadline } == true
-                    ? late(region, within) : Self.overtaken(number, machine)
+                    ? timeoutError(region, within) : Self.supersededError(number, machine)
             }
-            let isWaiting = target.leases.waitLeft(machine) >= 0
+            let isWaiting = target.leases.remainingWait(machine) >= 0
             let isAsking = machine.leases.needsClosing && closing.stage != .confirmed
             if !isWaiting, isAsking, closing.stage == .waiting { _ = try await execute(.advance(number, to: .asking)) }
             var progress = progress(isWaiting ? .leases : isAsking ? .oldPrimary : .target, machine, since: start)
             try await poll(at: region, machine, &progress)
             if progress.stage == .target, progress.behind.entries == 0 {
                 do throws(HoldfastError) {
-                    return timed(try await execute(.finish(number)).promotion, since: start)
+                    return withLeaseGap(try await execute(.finish(number)).promotion, since: start)
                 } catch {
                     // Another write was queued after the poll, so keep waiting.
                     guard error.code == .replayPending else { throw error }
                 }
             }
-            note(progress)
+            reportProgress(progress)
             if !isWaiting { deadline = deadline ?? Deadline(after: within, on: time) }
-            guard deadline?.millisecondsLeft ?? 0 >= 0 else { throw late(region, within) }
-            guard await pause() else { throw Self.cancelled }
+            guard deadline?.millisecondsLeft ?? 0 >= 0 else { throw timeoutError(region, within) }
+            guard await sleepUntilNextPoll() else { throw Self.cancelled }
         }
     }
 
@@ -235,7 +239,7 @@ package struct LeadChange {
     }
 
     /// Records in a promotion for how many milliseconds no leases were granted, counted from `start`.
-    private func timed(_ promotion: Promotion, since start: Int64) -> Promotion {
+    private func withLeaseGap(_ promotion: Promotion, since start: Int64) -> Promotion {
         var promotion = promotion
         promotion.closedMilliseconds = target.source.elapsedMilliseconds - start
         return promotion
@@ -247,11 +251,11 @@ package struct LeadChange {
             primary: machine.actingPrimary,
             closing: machine.leases.closing,
             closedMilliseconds: target.source.elapsedMilliseconds - start,
-            leaseMilliseconds: max(0, target.leases.waitLeft(machine))
+            leaseMilliseconds: max(0, target.leases.remainingWait(machine))
         )
     }
 
-    private mutating func note(_ progress: LeadProgress) {
+    private mutating func reportProgress(_ progress: LeadProgress) {
         if let reported, reported.progress.stage == progress.stage, !reported.next.isReached {
             self.reported = (progress, reported.next)
         } else {
@@ -261,9 +265,9 @@ package struct LeadChange {
     }
 
     /// Sleeps for one polling interval; returns false if the task is cancelled.
-    private func pause() async -> Bool { (try? await time.sleep(milliseconds: 5)) != nil }
+    private func sleepUntilNextPoll() async -> Bool { (try? await time.sleep(milliseconds: 5)) != nil }
 
-    private func late(_ region: RegionID, _ within: Int64) -> HoldfastError {
+    private func timeoutError(_ region: RegionID, _ within: Int64) -> HoldfastError {
         guard let progress = reported?.progress else { preconditionFailure("a wait ended without reporting progress") }
         let (isOfPrimary, advice) =
             switch progress.stage {
@@ -282,7 +286,7 @@ package struct LeadChange {
         return error
     }
 
-    private static func overtaken(_ number: UInt64, _ machine: FailoverMachine) -> HoldfastError {
+    private static func supersededError(_ number: UInt64, _ machine: FailoverMachine) -> HoldfastError {
         let other = machine.leases.closing.map { ", and closing \($0.number) is under way" } ?? ""
         return HoldfastError(
             code: .illegalTransition,

@@ -131,13 +131,13 @@ public final class LeadKeeper: Sendable {
     public func write<Value>(waitMilliseconds: Int64 = 0, _ body: (_ epoch: UInt64) async throws -> Value) async throws
         -> Value
     {
-        let epoch = if let epoch = begin() { epoch } else { try await begin(within: waitMilliseconds) }
+        let epoch = if let epoch = beginWrite() { epoch } else { try await beginWrite(within: waitMilliseconds) }
         defer { state.withLock { $0.writes -= 1 } }
         return try await body(epoch)
     }
 
     /// Counts a write as in flight and returns the lease's epoch; nil if there is no lease, or half of it has elapsed.
-    private func begin() -> UInt64? {
+    private func beginWrite() -> UInt64? {
         state.withLock { state in
             guard let grant = state.grant, time.elapsedMilliseconds < grant.until else { return nil }
             state.writes += 1
@@ -145,11 +145,11 @@ public final class LeadKeeper: Sendable {
         }
     }
 
-    private func begin(within milliseconds: Int64) async throws -> UInt64 {
+    private func beginWrite(within milliseconds: Int64) async throws -> UInt64 {
         let deadline = Deadline(after: milliseconds, on: time)
         while true {
             let version = responses.version(of: region)
-            if let epoch = begin() { return epoch }
+            if let epoch = beginWrite() { return epoch }
             let (state, left) = (state.withLock { $0 }, deadline.millisecondsLeft)
             let isElsewhere = state.response.map { $0.lead.region != region && $0.closing == nil } ?? false
             guard left > 0, !isElsewhere, !Task.isCancelled else { throw refusal(state) }

@@ -11,7 +11,7 @@ extension Logger {
     /// Logs a change of the acting primary in one line; does nothing for another event.
     ///
     /// `caller`: The source of the request, such as "POST /fail from 10.0.0.7".
-    package func lead(_ event: FailoverEvent, by caller: String) {
+    package func logPrimaryChange(_ event: FailoverEvent, by caller: String) {
         guard let region = event.region, let lead = event.lead else { return }
         let (missing, dead) = (lead.pending.entries, lead.pending.dead)
         log(

@@ -34,7 +34,7 @@ package final class LeaseTracker: Sendable {
     /// `machine` must be committed state. The wait counts from the moment when this process first saw the pending
     /// change, because it cannot trust another process's clock. That moment is after the commit, and so after the
     /// request of every lease that was granted. Returns `.max` if no change is pending.
-    func waitLeft(_ machine: FailoverMachine) -> Int64 {
+    func remainingWait(_ machine: FailoverMachine) -> Int64 {
         guard let number = machine.leases.closing?.number else { return .max }
         return state.withLock { state in
             let now = time.elapsedMilliseconds
@@ -58,8 +58,9 @@ package final class LeaseTracker: Sendable {
         guard let closing = machine.leases.closing else { return nil }
         switch closing.kind {
         case .handover: return now > closing.deadline ? .closing(.withdraw(closing.number)) : nil
-        case .failover: return waitLeft(machine) < -Self.callerMilliseconds ? .closing(.finish(closing.number)) : nil
-        case .automaticFailover: return waitLeft(machine) < 0 ? .closing(.finish(closing.number)) : nil
+        case .failover:
+            return remainingWait(machine) < -Self.callerMilliseconds ? .closing(.finish(closing.number)) : nil
+        case .automaticFailover: return remainingWait(machine) < 0 ? .closing(.finish(closing.number)) : nil
         }
     }
 

@@ -86,7 +86,7 @@ package struct DeploymentChange: Sendable {
         guard target.machine == nil else { return false }
         do throws(HoldfastError) {
             // An empty replica of an existing deployment has its state after this read, or fails it.
-            _ = try await target.newest()
+            _ = try await target.linearizableMachine()
             return false
         } catch {
             guard error.code == .notConfigured else { throw error }

@@ -103,7 +103,7 @@ package struct GuardedRetry: Sendable {
                 let count = try await perform(.dropDead(region, part, below: .max)).processed.count
                 result.dropped? += count
             }
-            try await Self.retry(parksKeys ? Group.merged(letters) : letters) {
+            try await Self.retry(parksKeys ? Group.groupedByKey(letters) : letters) {
                 (positions) async throws(HoldfastError) in
                 for part in DeadLetterSelection.positions(positions).parts {
                     result.retried += try await perform(.retryDead(region, part, below: .max)).processed.count
@@ -143,7 +143,7 @@ package struct GuardedRetry: Sendable {
         }
 
         /// One group for each key, because `parkKey` would park a part of a key's letters again.
-        static func merged(_ letters: [Self]) -> [Self] {
+        static func groupedByKey(_ letters: [Self]) -> [Self] {
             var (groups, indexes): ([Self], [Int: Int]) = ([], [:])
             for letter in letters {
                 if let index = indexes[letter.keyHash] {

@@ -54,8 +54,8 @@ public enum AppliedTable {
     ) throws -> Value {
         _ = try query(lock)
         let step = try Step(writes, epoch, rows: query(select(writes.map(\.origin))))
-        let claimed = try RequestTable.claims(step.new.map(\.clock)).flatMap(query)
-        let value = try effect(RequestTable.unrepeated(step.new, claimed: claimed))
+        let claimed = try RequestTable.claimStatements(step.new.map(\.clock)).flatMap(query)
+        let value = try effect(RequestTable.deduplicated(step.new, claimed: claimed))
         for statement in step.statements { _ = try query(statement) }
         return value
     }
@@ -71,8 +71,8 @@ public enum AppliedTable {
         _ = try await query(lock)
         let step = try Step(writes, epoch, rows: await query(select(writes.map(\.origin))))
         var claimed: [String] = []
-        for claim in RequestTable.claims(step.new.map(\.clock)) { claimed += try await query(claim) }
-        let value = try await effect(RequestTable.unrepeated(step.new, claimed: claimed))
+        for claim in RequestTable.claimStatements(step.new.map(\.clock)) { claimed += try await query(claim) }
+        let value = try await effect(RequestTable.deduplicated(step.new, claimed: claimed))
         for statement in step.statements { _ = try await query(statement) }
         return value
     }

@@ -61,7 +61,7 @@ extension ControlTarget {
             {
                 try await append(fromOutbox: writes, to: regions)
             } else {
-                let response = try await ControlSession(by: "a link") { self }.answer(request) { _ in }
+                let response = try await ControlSession(by: "a link") { self }.respond(to: request) { _ in }
                 guard request.kind == "append" else { return response.linked }
             }
             // Omit the append's receipts from the response: with many regions, they would exceed the size that a link

@@ -51,7 +51,7 @@ final class OutboxRelay: RegionWorker {
         while !Task.isCancelled {
             let (version, isLast) = (stop.wakeUps.version(of: nil), stop.wakeUps.isEnded)
             if nextAudit.isReached {
-                let isAudited = await audit()
+                let isAudited = await checkForGaps()
                 nextAudit = Deadline(after: isAudited ? Self.auditMilliseconds : Self.failedAuditMilliseconds, on: time)
             }
             do {
@@ -88,7 +88,7 @@ final class OutboxRelay: RegionWorker {
             )
         }
         do {
-            return try await appendFirst()
+            return try await relayOldestBatch()
         } catch let error as HoldfastError where error.code == .identityConflict {
             guard error.field == HoldfastError.outboxField, let first = error.identity else { throw error }
             try await OutboxRepair.renumber(first.incarnation, from: first.sequence, query: query)
@@ -102,7 +102,7 @@ final class OutboxRelay: RegionWorker {
 
     /// Moves one batch from the outbox to the queues, and adapts the size of the next; returns whether more may be
     /// waiting.
-    private func appendFirst() async throws -> Bool {
+    private func relayOldestBatch() async throws -> Bool {
         let started = time.elapsedMilliseconds
         var count = 0
         do {
@@ -123,7 +123,7 @@ final class OutboxRelay: RegionWorker {
     }
 
     /// Checks the applied writes for gaps, and logs each new one; returns false if the check failed.
-    private func audit() async -> Bool {
+    private func checkForGaps() async -> Bool {
         guard let found = try? await AppliedTable.gaps(of: others, query: query) else { return false }
         let known = gaps.withLock { exchange(&$0, with: found) }
         for gap in found where !known.contains(gap) {

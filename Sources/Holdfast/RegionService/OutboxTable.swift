@@ -71,8 +71,8 @@ public enum OutboxTable {
     ) throws -> Bool {
         let clock = try RequestTable.clock(of: request)
         let statements = try insertion(Array(key.utf8), Array(value), .put, clock: clock)
-        _ = try query(counting(0))
-        for claim in RequestTable.claims([clock]) where try query(claim).isEmpty { return false }
+        _ = try query(incrementStatement(0))
+        for claim in RequestTable.claimStatements([clock]) where try query(claim).isEmpty { return false }
         try effect()
         for statement in statements { _ = try query(statement) }
         return true
@@ -89,8 +89,8 @@ public enum OutboxTable {
     ) async throws -> Bool {
         let clock = try RequestTable.clock(of: request)
         let statements = try insertion(Array(key.utf8), Array(value), .put, clock: clock)
-        _ = try await query(counting(0))
-        for claim in RequestTable.claims([clock]) where try await query(claim).isEmpty { return false }
+        _ = try await query(incrementStatement(0))
+        for claim in RequestTable.claimStatements([clock]) where try await query(claim).isEmpty { return false }
         try await effect()
         for statement in statements { _ = try await query(statement) }
         return true
@@ -123,7 +123,7 @@ public enum OutboxTable {
         // existing tables need no new column.
         let rest = clock.isEmpty ? "" : " " + base64Text(clock)
         return [
-            counting(1),
+            incrementStatement(1),
             """
             INSERT INTO holdfast_outbox (incarnation, sequence, kind, made_ms, bytes, key_base64, value_base64)
             SELECT incarnation, last, \(kind.rawValue), \(now), \(key.count + value.count), '\(base64Text(key))', \
@@ -136,7 +136,7 @@ public enum OutboxTable {
     ///
     /// `save` takes the lock before the application's change, so that changes run in the order of their sequence
     /// numbers.
-    private static func counting(_ step: Int) -> String {
+    private static func incrementStatement(_ step: Int) -> String {
         // A new counter takes the time as its incarnation, so that its writes do not reuse earlier identities.
         """
         INSERT INTO holdfast_outbox_counter (id, incarnation, last) VALUES (1, \(System.wallMilliseconds), \(step))
@@ -210,7 +210,7 @@ public enum OutboxTable {
             ORDER BY incarnation, sequence LIMIT \(writesMax)
             """
         )
-        guard let last = try last(of: sizes) else { return nil }
+        guard let last = try batchCondition(of: sizes) else { return nil }
         let rows = try await query(
             """
             SELECT CAST(incarnation AS TEXT) || ' ' || sequence || ' ' || kind || ' ' || made_ms || ' ' || key_base64
@@ -227,11 +227,11 @@ public enum OutboxTable {
     /// The WHERE condition that selects the next batch of outbox rows, within ``bytesMax``; nil if there are none.
     ///
     /// Each element of `sizes` has the incarnation, the sequence number and the size in bytes of one row.
-    private static func last(of sizes: [String]) throws(HoldfastError) -> String? {
+    private static func batchCondition(of sizes: [String]) throws(HoldfastError) -> String? {
         var (last, bytes): ([Int64]?, Int64) = (nil, 0)
         for row in sizes {
             let numbers = row.utf8.split(separator: UInt8(ascii: " ")).compactMap { Int64(Substring($0)) }
-            guard numbers.count == 3 else { throw .outboxTable(row) }
+            guard numbers.count == 3 else { throw .malformedOutboxRow(row) }
             bytes += numbers[2]
             guard last == nil || bytes <= bytesMax else { break }
             last = numbers
@@ -247,7 +247,7 @@ public enum OutboxTable {
             let kind = UInt8(fields[2]).flatMap({ OutstandingWrite.Kind(rawValue: $0) }), let made = Int64(fields[3]),
             let key = base64Bytes(Array(fields[4].utf8).span), let value = base64Bytes(Array(fields[5].utf8).span),
             let clock = base64Bytes(Array(fields.dropFirst(6).joined().utf8).span)
-        else { throw .outboxTable(row) }
+        else { throw .malformedOutboxRow(row) }
         return OutstandingWrite(
             origin: origin,
             incarnation: incarnation,
@@ -275,7 +275,7 @@ extension OutstandingWrite {
 
 extension HoldfastError {
     /// The error for a malformed outbox row; it identifies the row by its primary key, and quotes no user data.
-    fileprivate static func outboxTable(_ row: String) -> Self {
+    fileprivate static func malformedOutboxRow(_ row: String) -> Self {
         Self(
             code: .damaged,
             message: "The table holdfast_outbox has a row that Holdfast did not write; incarnation and sequence: "

@@ -233,7 +233,7 @@ public final class RegionService: Sendable {
         let ticking = home.map { start($0.controller.run) }
         let sending = home.map { start($0.replay.run) }
         while !ending.isEnded {
-            if let home, home.readmits { await LocalQueues(home.controller).readmitReturned() }
+            if let home, home.readmits { await LocalQueues(home.controller).readmitRecoveredRegions() }
             await ending.wait(for: nil, after: 0, atMost: 500, by: time)
         }
         renewing.cancel()

@@ -29,7 +29,7 @@ enum RequestTable {
 
     /// The SQL statements that record the request IDs found in the `clock` fields of writes, and return the IDs that
     /// were not in the table yet; a `clock` without a request ID is ignored.
-    static func claims(_ clocks: [[UInt8]]) -> [String] {
+    static func claimStatements(_ clocks: [[UInt8]]) -> [String] {
         let now = System.wallMilliseconds
         // Insert the IDs in sorted order, so that two transactions cannot deadlock.
         let rows = Set(clocks.compactMap(id)).sorted().map { "('\($0)', \(now))" }
@@ -44,7 +44,7 @@ enum RequestTable {
     /// Deduplicates writes: keeps those without a request ID, and the first write for each ID in `claimed`.
     ///
     /// `claimed` has the IDs, in base64, that this transaction has newly inserted into the table.
-    static func unrepeated(_ writes: [OutstandingWrite], claimed: [String]) -> [OutstandingWrite] {
+    static func deduplicated(_ writes: [OutstandingWrite], claimed: [String]) -> [OutstandingWrite] {
         var claimed = Set(claimed)
         return writes.filter { write in id(write.clock).map { claimed.remove($0) != nil } ?? true }
     }

@@ -82,7 +82,7 @@ struct CongestionControl: Sendable {
     /// The maximum number of entries in the next batch, which is `grown` if ``LinkTuning`` has raised the size to that.
     ///
     /// `grown` applies only if the last send succeeded and the batch size has reached the limit in the settings.
-    func batch(grownTo grown: Int?) -> Double {
+    func batchLimit(grownTo grown: Int?) -> Double {
         guard let grown, failures == 0, batch >= Double(settings.batchEntriesMax) else { return batch }
         return Double(grown)
     }
@@ -107,7 +107,7 @@ struct CongestionControl: Sendable {
 
     /// The wait before the next send, and its maximum size: at most what the rate limits allow in a second.
     func allowance(at now: Int64, grownTo grown: Int? = nil) -> Allowance {
-        var entries = batch(grownTo: grown)
+        var entries = batchLimit(grownTo: grown)
         var bytes = Double(settings.batchBytesMax)
         if let rate = rateNow { entries = min(entries, rate) }
         if let rate = settings.bytesPerSecondMax { bytes = min(bytes, Double(rate)) }
@@ -120,7 +120,7 @@ struct CongestionControl: Sendable {
     }
 
     /// Charges a send to the rate limits, which delay the next one accordingly.
-    mutating func sending(entries: Int, bytes: Int, at now: Int64) {
+    mutating func chargeRateLimits(entries: Int, bytes: Int, at now: Int64) {
         if let rate = rateNow {
             entriesPaidAt = max(entriesPaidAt, Double(now)) + Double(entries) * 1000 / rate
         }
@@ -193,7 +193,7 @@ struct CongestionControl: Sendable {
     }
 
     /// Records that a send did not reach the region, which keeps batches small until one succeeds.
-    mutating func missed() {
+    mutating func recordUnreachable() {
         failures += 1
         isProbing = true
     }
@@ -221,7 +221,7 @@ struct CongestionControl: Sendable {
 
     /// Counts a rejected batch as a failure without reducing the batch size or the rate, because it is no sign of
     /// overload.
-    mutating func refused() { failures += 1 }
+    mutating func recordRejection() { failures += 1 }
 
     /// The upper bound of the backoff before the next attempt, in milliseconds.
     var backoffMaxMilliseconds: Int64 {

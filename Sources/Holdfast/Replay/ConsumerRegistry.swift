@@ -37,7 +37,7 @@ package final class ConsumerRegistry: Sendable {
     package func blockedMilliseconds(of region: RegionID) -> Int64? { status(of: region)?.blockedMilliseconds }
 
     /// Registers the status of the replay to a region, so that health reports can read it; nil unregisters it.
-    func show(_ status: Lock<ReplayStatus>?, of region: RegionID) { statuses.withLock { $0[region] = status } }
+    func register(_ status: Lock<ReplayStatus>?, of region: RegionID) { statuses.withLock { $0[region] = status } }
 
     /// Whether a client is draining the queue, in which case no replay may send from it.
     func isInterrupted(_ region: RegionID) -> Bool {
@@ -50,7 +50,9 @@ package final class ConsumerRegistry: Sendable {
     /// Claims a queue for a client, until the returned object is released.
     ///
     /// `interrupts`: Whether the client drains the entries, as `holdfast drain` does, instead of delivering them.
-    func lend(_ region: RegionID, interrupts: Bool, _ signal: QueueSignal) throws(HoldfastError) -> ConsumerClaim {
+    func claimForClient(_ region: RegionID, interrupts: Bool, _ signal: QueueSignal) throws(HoldfastError)
+        -> ConsumerClaim
+    {
         let use = Use(region: region, interrupts: interrupts)
         guard uses.withLock({ $0.insert(use).inserted }) else {
             throw HoldfastError(
@@ -76,18 +78,18 @@ package enum FailoverReason: String, CaseIterable, Sendable {
 
 /// A control-socket client's exclusive right to replay or to drain a queue, which lasts until this object is released.
 final class ConsumerClaim: Sendable {
-    private let board: ConsumerRegistry
+    private let registry: ConsumerRegistry
     private let use: ConsumerRegistry.Use
     private let signal: QueueSignal
 
-    fileprivate init(_ board: ConsumerRegistry, _ use: ConsumerRegistry.Use, _ signal: QueueSignal) {
-        (self.board, self.use, self.signal) = (board, use, signal)
+    fileprivate init(_ registry: ConsumerRegistry, _ use: ConsumerRegistry.Use, _ signal: QueueSignal) {
+        (self.registry, self.use, self.signal) = (registry, use, signal)
     }
 
     var interrupts: Bool { use.interrupts }
 
     deinit {
-        board.uses.withLock { _ = $0.remove(use) }
+        registry.uses.withLock { _ = $0.remove(use) }
         signal.wake(use.region)
     }
 }

@@ -79,7 +79,8 @@ struct LinkTuning: Sendable {
     ///
     /// `after`: The last position of the preceding batch, if that is in flight.
     /// `isPlain`: Whether the batch must not be compressed.
-    mutating func sending(_ entries: QueueEntries, after: UInt64?, isGrown: Bool, isPlain: Bool, at now: Int64) -> Sent
+    mutating func prepareSend(_ entries: QueueEntries, after: UInt64?, isGrown: Bool, isPlain: Bool, at now: Int64)
+        -> Sent
     {
         // Start a new stream when positions are resent. A position may now hold a different write, for example after a
         // restore, so the receiver's progress in the old stream no longer applies.

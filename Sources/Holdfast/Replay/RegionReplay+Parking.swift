@@ -9,10 +9,10 @@ extension RegionReplay {
     @discardableResult
     func park(
         _ entries: QueueEntries,
-        _ queue: UInt32,
-        _ cause: DeadRow.Cause,
-        _ attempts: UInt32,
-        _ reason: String
+        queue: UInt32,
+        cause: DeadRow.Cause,
+        attempts: UInt32,
+        reason: String
     ) async throws(HoldfastError) -> UInt64 {
         guard let first = entries.first, let last = entries.last else { return 0 }
         let parking = ParkedEntries(
@@ -33,7 +33,7 @@ extension RegionReplay {
     ///
     /// It returns false if the first entry has no such key. It then truncates `head` before the first entry that has
     /// one, so that this entry is not sent.
-    func parkFollowers(
+    func parkEntriesWithParkedKeys(
         _ head: inout ReplayStore.Head,
         _ settings: ReplaySettings,
         _ progress: inout Progress
@@ -61,7 +61,7 @@ extension RegionReplay {
         }
         let followers = all.entries.prefix { keys.contains($0.write.key) }
         let reason = "an earlier write of the key was parked"
-        let parked = try await park(followers, all.queue, .key, 0, reason)
+        let parked = try await park(followers, queue: all.queue, cause: .key, attempts: 0, reason: reason)
         // The keys of the new dead letters are already in the cache, so advance its copy of the dead-letter counter,
         // which avoids a reload.
         progress.parked?.counters[0] &+= parked

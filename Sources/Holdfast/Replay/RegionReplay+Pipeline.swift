@@ -62,7 +62,7 @@ extension RegionReplay {
     ///
     /// `position`: The start of a pipelined batch; nil for the head of the queue. For a pipelined batch, the result is
     /// nil if the budget is exhausted.
-    func read(
+    func readBatch(
         from position: UInt64?,
         _ allowance: CongestionControl.Allowance,
         _ snapshot: Snapshot,
@@ -93,7 +93,7 @@ extension RegionReplay {
         // and any other value is a fixed limit.
         let mayGrow =
             pipelineTarget(snapshot) != nil && snapshot.settings.batchEntriesMax == progress.tuning.growth.base
-        return mayGrow && !isSearching(snapshot, progress) ? progress.tuning.growth.entries : nil
+        return mayGrow && !isBisecting(snapshot, progress) ? progress.tuning.growth.entries : nil
     }
 
     /// The target if it supports pipelining; nil with a write-ahead log, which has its own protocol.
@@ -102,14 +102,14 @@ extension RegionReplay {
     }
 
     /// Whether the replay is bisecting a rejected batch in order to find the entry that the region rejects.
-    func isSearching(_ snapshot: Snapshot, _ progress: Progress) -> Bool {
+    func isBisecting(_ snapshot: Snapshot, _ progress: Progress) -> Bool {
         snapshot.settings.attemptsMax != nil && snapshot.row.headPosition <= progress.suspectThrough
     }
 
     private func isGrown(_ entries: Int, _ snapshot: Snapshot) -> Bool { entries > snapshot.settings.batchEntriesMax }
 
     /// Sends the head of the queue and the batches that follow it, until none is in flight or one has failed.
-    func pipeline(
+    func runPipeline(
         _ first: Reading,
         to target: any NegotiatingTarget,
         claim: UInt64,
@@ -128,8 +128,8 @@ extension RegionReplay {
                     if case .send(let reading) = next {
                         let flight = prepare(reading, after: flights.last, claim: claim, snapshot, &progress)
                         flights.append(flight)
-                        let interruption = interruption(&progress)
-                        group.addTask { await self.fly(flight, to: target, snapshot, interruption) }
+                        let interruption = recoveryWaiter(&progress)
+                        group.addTask { await self.sendPipelined(flight, to: target, snapshot, interruption) }
                     } else {
                         if case .wait(let milliseconds) = next, !isWaiting {
                             isWaiting = true
@@ -154,13 +154,13 @@ extension RegionReplay {
                     if unmeasured.entries > 0,
                         flights.isEmpty || elapsed - unmeasured.since >= Self.pollIntervalMilliseconds
                     {
-                        noteSpeed(of: unmeasured.entries, sentAt: unmeasured.since, &progress)
+                        updateThroughput(of: unmeasured.entries, sentAt: unmeasured.since, &progress)
                         unmeasured = (0, elapsed)
                     }
                     guard let oldest = flights.first, oldest.isDelivered != false
                     else { return nil }
                     version = queues.signal.version(of: region)
-                    next = await plan(after: flights, snapshot, &recent, progress)
+                    next = await planNextBatch(after: flights, snapshot, &recent, progress)
                     if case .drain = next, oldest.isDelivered == true {
                         next = .wait(milliseconds: max(1, acknowledgedAt + Self.acknowledgeEveryMilliseconds - elapsed))
                     }
@@ -177,13 +177,13 @@ extension RegionReplay {
         progress.tuning.failed(failed.sent, attempt.outcome, after: attempt.milliseconds, at: elapsed)
         progress.attemptsAt = failed.batch.first
         guard case .refused(let reason) = attempt.outcome, !failed.sent.isPlain else {
-            return try await conclude(attempt, failed.batch, snapshot, &progress)
+            return try await handleOutcome(of: attempt, batch: failed.batch, snapshot: snapshot, progress: &progress)
         }
         // The receiver may have refused the batch's size or encoding, so do not blame an entry yet. If one is at fault,
         // the receiver will also refuse a batch that is not enlarged, compressed or pipelined.
         progress.attempts += 1
-        progress.pace.refused()
-        wait(&progress, atMost: 0, after: reason)
+        progress.pace.recordRejection()
+        startBackoff(&progress, atMost: 0, after: reason)
     }
 
     private func prepare(
@@ -197,24 +197,24 @@ extension RegionReplay {
         let isRepeated = entries.firstPosition <= progress.sentThrough
         let attempt = previous == nil ? Int(progress.attempts) + 1 : isRepeated ? 2 : 1
         let batch = batch(of: reading.head, attempt: attempt, claim: claim)
-        let sent = progress.tuning.sending(
+        let sent = progress.tuning.prepareSend(
             entries,
             after: previous?.batch.through,
             isGrown: isGrown(entries.count, snapshot),
-            isPlain: isSearching(snapshot, progress),
+            isPlain: isBisecting(snapshot, progress),
             at: elapsed
         )
         reading.reservation?.shrink(to: sent.size)
         return Flight(
             batch: batch,
             sent: sent,
-            started: begin(batch, &progress),
+            started: beginSend(batch, &progress),
             isLast: batch.through + 1 >= reading.end,
             reservation: reading.reservation
         )
     }
 
-    private func fly(
+    private func sendPipelined(
         _ flight: Flight,
         to target: any NegotiatingTarget,
         _ snapshot: Snapshot,
@@ -240,7 +240,7 @@ extension RegionReplay {
         try await acknowledge(last.batch, &progress)
         for flight in done {
             guard let attempt = flight.result.attempt.withLock({ $0 }) else { continue }
-            await delivered(flight.batch, attempt, &progress)
+            await recordDelivery(flight.batch, attempt, &progress)
             progress.tuning.succeeded(
                 flight.sent,
                 flight.result.features.withLock { $0 },
@@ -259,7 +259,7 @@ extension RegionReplay {
     /// the replay's main loop.
     ///
     /// `recent`: The last snapshot of the queue, and when it was read.
-    private func plan(
+    private func planNextBatch(
         after flights: [Flight],
         _ initial: Snapshot,
         _ recent: inout (snapshot: Snapshot, at: Int64),
@@ -282,7 +282,7 @@ extension RegionReplay {
             publish(progress, snapshot)
         }
         let (snapshot, position) = (recent.snapshot, last.batch.through + 1)
-        guard !queues.board.isInterrupted(region), !isSearching(snapshot, progress),
+        guard !queues.consumers.isInterrupted(region), !isBisecting(snapshot, progress),
             snapshot.row.number == initial.row.number,
             snapshot.settings == initial.settings, !snapshot.row.isPaused, snapshot.wal == nil,
             snapshot.row.counters.dead == initial.row.counters.dead
@@ -290,7 +290,7 @@ extension RegionReplay {
         // The appends of another process cause no signal, so poll for them, less often as the queue stays idle.
         let idle = Next.wait(milliseconds: min(Self.pollIntervalMilliseconds, max(spacing, sinceLast) / 2))
         guard isReused || position < snapshot.row.nextPosition else { return idle }
-        guard var reading = try? await read(from: position, allowance, snapshot, progress) else { return .drain }
+        guard var reading = try? await readBatch(from: position, allowance, snapshot, progress) else { return .drain }
         guard !reading.head.entries.isEmpty else { return idle }
         if let keys = progress.parked?.keys, !keys.isEmpty {
             reading.head.entries = reading.head.entries.prefix { !keys.contains($0.write.key) }

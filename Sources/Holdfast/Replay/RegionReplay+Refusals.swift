@@ -17,57 +17,57 @@ extension RegionReplay {
     /// Handles a rejected batch: bisects it to find the bad entry, or counts an attempt if it has only one entry.
     ///
     /// After the last attempt, it pauses the replay or parks the entry, as the settings say.
-    func refused(
-        _ batch: ReplayBatch,
-        _ snapshot: Snapshot,
-        _ reason: String,
-        _ progress: inout Progress
+    func handleRejection(
+        of batch: ReplayBatch,
+        snapshot: Snapshot,
+        reason: String,
+        progress: inout Progress
     ) async throws(HoldfastError) {
         let attempts = snapshot.row.attempts + 1
         guard let most = snapshot.settings.attemptsMax else {
             progress.pace.failed(at: elapsed)
             let longest = snapshot.settings.backoffMaxMilliseconds(after: progress.pace.failures)
-            wait(&progress, atMost: longest, after: reason)
+            startBackoff(&progress, atMost: longest, after: reason)
             // Under write-ahead replication, the attempts make a region count as stuck. A 500 from a proxy, or from the
             // timeout of an HTTP server, does not show that the region cannot apply the entry.
             guard snapshot.wal == nil || reason.contains(HoldfastError.notAppliedMarker) else { return }
-            return try await note(attempts, of: batch)
+            return try await recordAttempts(attempts, of: batch)
         }
         if batch.first > progress.suspectThrough { progress.acceptsOthers = false }
         progress.suspectThrough = batch.through
         guard batch.entries.count == 1 else {
             // Bisect the batch without a backoff, and without reducing the rate. Rejections count towards the attempt
             // limit only once the batch is a single entry.
-            progress.pace.refused()
-            return wait(&progress, atMost: 0, after: reason)
+            progress.pace.recordRejection()
+            return startBackoff(&progress, atMost: 0, after: reason)
         }
         if progress.acceptsOthers {
             // The region accepts other entries, so this entry is at fault. Retry soon: a long backoff would only delay
             // the entries behind it.
-            progress.pace.refused()
-            wait(&progress, atMost: progress.pace.quickBackoffMilliseconds(after: 1), after: reason)
+            progress.pace.recordRejection()
+            startBackoff(&progress, atMost: progress.pace.quickBackoffMilliseconds(after: 1), after: reason)
         } else {
             progress.pace.failed(at: elapsed)
-            wait(&progress, atMost: snapshot.settings.backoffMaxMilliseconds(after: attempts), after: reason)
+            startBackoff(&progress, atMost: snapshot.settings.backoffMaxMilliseconds(after: attempts), after: reason)
         }
-        guard attempts >= most else { return try await note(attempts, of: batch) }
+        guard attempts >= most else { return try await recordAttempts(attempts, of: batch) }
         progress.wait.skip()
         switch snapshot.settings.exhaustion {
         case .halt:
             log(.error, "The replay is paused: an entry reached the attempt limit", position(batch.first, reason))
-            try await note(attempts, of: batch)
+            try await recordAttempts(attempts, of: batch)
             let why = "position \(batch.first) was refused \(attempts) times: \(reason)"
             try await queues.execute(.pause(region, reason: why, until: nil))
         case .park, .parkKey:
             // Pause the replay, if that is due, before parking the entry, so that a crash between the two steps cannot
             // skip the pause.
             let resolvedCount = snapshot.row.counters.retried &+ snapshot.row.counters.dropped
-            try await pauseIfAllAreRejected(batch, resolvedCount, reason, &progress)
-            try await park(batch.entries, batch.queue, .attempts, attempts, reason)
+            try await pauseIfAllAreRejected(batch, resolvedCount: resolvedCount, reason: reason, progress: &progress)
+            try await park(batch.entries, queue: batch.queue, cause: .attempts, attempts: attempts, reason: reason)
         }
     }
 
-    private func note(_ attempts: UInt32, of batch: ReplayBatch) async throws(HoldfastError) {
+    private func recordAttempts(_ attempts: UInt32, of batch: ReplayBatch) async throws(HoldfastError) {
         let place = FailoverCommand.QueuePlace(queue: batch.queue, position: batch.first)
         try await queues.execute(.setAttempts(region, at: place, attempts))
     }
@@ -84,9 +84,9 @@ extension RegionReplay {
     /// it survives a restart.
     private func pauseIfAllAreRejected(
         _ batch: ReplayBatch,
-        _ resolvedCount: UInt64,
-        _ reason: String,
-        _ progress: inout Progress
+        resolvedCount: UInt64,
+        reason: String,
+        progress: inout Progress
     ) async throws(HoldfastError) {
         let before: UInt64
         if let known = progress.refusals, known.through == batch.first - 1, known.resolvedCount == resolvedCount {

@@ -16,19 +16,21 @@ extension RegionReplay {
     /// Sends a batch, and acts on the outcome.
     func deliver(_ batch: ReplayBatch, _ snapshot: Snapshot, _ progress: inout Progress) async throws(HoldfastError) {
         if let wal = snapshot.wal { return try await deliver(batch, of: wal, snapshot, &progress) }
-        let attempt = await attempt(batch, snapshot, &progress) { [send] in try await send.sink(batch) }
-        try await conclude(attempt, batch, snapshot, &progress)
+        let attempt = await attemptSend(batch, snapshot: snapshot, progress: &progress) { [send] in
+            try await send.sink(batch)
+        }
+        try await handleOutcome(of: attempt, batch: batch, snapshot: snapshot, progress: &progress)
     }
 
     /// Runs and times one send attempt; `body` performs the send.
-    func attempt(
+    func attemptSend(
         _ batch: ReplayBatch,
-        _ snapshot: Snapshot,
-        _ progress: inout Progress,
+        snapshot: Snapshot,
+        progress: inout Progress,
         _ body: @escaping @Sendable () async throws -> Void
     ) async -> Attempt {
-        let started = begin(batch, &progress)
-        let (timeout, interruption) = (Int64(snapshot.settings.timeoutMilliseconds), interruption(&progress))
+        let started = beginSend(batch, &progress)
+        let (timeout, interruption) = (Int64(snapshot.settings.timeoutMilliseconds), recoveryWaiter(&progress))
         let outcome = await queues.withStoreReleased(.send(hasFailed: progress.pace.failures > 0)) {
             await send.run(batch, timeout: timeout, interruption, body)
         }
@@ -36,7 +38,7 @@ extension RegionReplay {
     }
 
     /// Handles the outcome of an attempt: acknowledges the batch, or prepares the retry.
-    func conclude(_ attempt: Attempt, _ batch: ReplayBatch, _ snapshot: Snapshot, _ progress: inout Progress)
+    func handleOutcome(of attempt: Attempt, batch: ReplayBatch, snapshot: Snapshot, progress: inout Progress)
         async throws(HoldfastError)
     {
         switch attempt.outcome {
@@ -46,12 +48,16 @@ extension RegionReplay {
             progress.wait.skip()
         case .delivered:
             try await acknowledge(batch, &progress)
-            await delivered(batch, attempt, &progress)
-            noteSpeed(of: batch.entries.count, sentAt: attempt.started, &progress)
+            await recordDelivery(batch, attempt, &progress)
+            updateThroughput(of: batch.entries.count, sentAt: attempt.started, &progress)
         case .unavailable(let unavailable):
             progress.attempts += 1
             if unavailable.isDenied { progress.tuning.suspectedLimit.denied(size: batch.entries.batchSize) }
-            missed(unavailable, isLate: attempt.milliseconds >= snapshot.settings.timeoutMilliseconds, &progress)
+            handleUnavailable(
+                unavailable,
+                isLate: attempt.milliseconds >= snapshot.settings.timeoutMilliseconds,
+                &progress
+            )
         case .declined(let declined):
             progress.attempts += 1
             guard declines.admit() != nil else { return }
@@ -64,19 +70,19 @@ extension RegionReplay {
             try await queues.execute(.pause(region, reason: reason, until: nil))
         case .refused(let reason):
             progress.attempts += 1
-            try await refused(batch, snapshot, reason, &progress)
+            try await handleRejection(of: batch, snapshot: snapshot, reason: reason, progress: &progress)
             clearStoreError()
         }
     }
 
     /// Charges a batch that is about to be sent to the rate limits and the metrics, and returns the current time.
-    func begin(_ batch: ReplayBatch, _ progress: inout Progress) -> Int64 {
+    func beginSend(_ batch: ReplayBatch, _ progress: inout Progress) -> Int64 {
         let count = batch.entries.count
         let repeated =
             batch.first <= progress.sentThrough ? min(batch.through, progress.sentThrough) - batch.first + 1 : 0
         progress.sentThrough = max(progress.sentThrough, batch.through)
         let now = elapsed
-        progress.pace.sending(entries: count, bytes: batch.entries.rawBytes, at: now)
+        progress.pace.chargeRateLimits(entries: count, bytes: batch.entries.rawBytes, at: now)
         metrics.recordSend(count, repeated: repeated)
         status.withLock { $0.redeliveries += repeated }
         return now
@@ -85,11 +91,11 @@ extension RegionReplay {
     /// Returns a function that waits until the region recovers from an outage.
     ///
     /// A send that began during the outage can hang long after it, so the caller then cancels the send and retries.
-    func interruption(_ progress: inout Progress) -> (@Sendable () async -> Void)? {
+    func recoveryWaiter(_ progress: inout Progress) -> (@Sendable () async -> Void)? {
         let (region, heartbeats) = (region, queues.heartbeats)
         let known = heartbeats.version(of: region)
         progress.heartbeats = known
-        guard progress.pace.isProbing, !progress.wait.isShortened else { return probes?.nextReturn() }
+        guard progress.pace.isProbing, !progress.wait.isShortened else { return probes?.recoveryWaiter() }
         return { await heartbeats.wait(for: region, after: known) }
     }
 
@@ -108,7 +114,7 @@ extension RegionReplay {
                 switch error.code {
                 case .closed, .poisoned, .forkedChild, .staleToken, .unknownRegion, .positionOutOfRange: throw error
                 default:
-                    await waitOut(error, &progress)
+                    await backOff(after: error, &progress)
                     if isEnding { throw error }
                 }
             }
@@ -116,10 +122,10 @@ extension RegionReplay {
     }
 
     /// Records that a batch was delivered and acknowledged.
-    func delivered(_ batch: ReplayBatch, _ attempt: Attempt, _ progress: inout Progress) async {
+    func recordDelivery(_ batch: ReplayBatch, _ attempt: Attempt, _ progress: inout Progress) async {
         let milliseconds = attempt.milliseconds
-        probes?.heard()
-        await queues.heard(from: region)
+        probes?.recordResponse()
+        await queues.recordHeartbeat(from: region)
         progress.attempts = 0
         if batch.through <= progress.suspectThrough { progress.acceptsOthers = true }
         progress.wait.succeeded()
@@ -136,7 +142,7 @@ extension RegionReplay {
     ///
     /// The elapsed time counts from the end of the previous batch, unless the queue has been empty or paused since. It
     /// includes the wait that the rate limits impose after this batch.
-    func noteSpeed(of entries: Int, sentAt started: Int64, _ progress: inout Progress) {
+    func updateThroughput(of entries: Int, sentAt started: Int64, _ progress: inout Progress) {
         let end = elapsed + progress.pace.allowance(at: elapsed).waitMilliseconds
         let milliseconds = end - min(progress.busySince ?? started, started)
         progress.busySince = end
@@ -149,10 +155,10 @@ extension RegionReplay {
     // MARK: Failure
 
     /// Handles an unavailable region: updates congestion control, and starts the backoff.
-    private func missed(_ unavailable: RegionUnavailable, isLate: Bool, _ progress: inout Progress) {
+    private func handleUnavailable(_ unavailable: RegionUnavailable, isLate: Bool, _ progress: inout Progress) {
         let isOverloaded = unavailable.retryAfterMilliseconds != nil
         if unavailable.isUnreachable {
-            progress.pace.missed()
+            progress.pace.recordUnreachable()
         } else {
             progress.pace.failed(at: elapsed, isOverloaded: isOverloaded)
         }
@@ -162,17 +168,17 @@ extension RegionReplay {
         if !isLate, !isOverloaded {
             most = min(most, Self.attemptEveryMilliseconds, max(1, queues.suspectAfterMilliseconds / 4))
         }
-        wait(&progress, atMost: most, after: unavailable.description, unavailable)
+        startBackoff(&progress, atMost: most, after: unavailable.description, unavailable)
         // An overloaded region keeps sending heartbeats. Mark those that arrived during the send as seen, so that only
         // a later one can end the backoff.
         if !unavailable.isUnreachable { progress.heartbeats = queues.heartbeats.version(of: region) }
         // Schedule the next liveness probe only now, so that its response counts as a new heartbeat and can end the
         // backoff.
-        probes?.failed()
+        probes?.recordFailure()
     }
 
     /// Starts a jittered backoff after a failed send, and reports the failure.
-    func wait(
+    func startBackoff(
         _ progress: inout Progress,
         atMost most: Int64,
         after reason: String,

@@ -14,7 +14,7 @@ extension RegionReplay {
     private static let claimMilliseconds: Int64 = 200
     static let responseMilliseconds: Int64 = 5000
 
-    private var samples: SampleExchange { queues.board.samples }
+    private var samples: SampleExchange { queues.consumers.samples }
 
     /// Sends a batch of log entries, and acts on the database's response.
     func deliver(_ batch: ReplayBatch, of wal: WALState, _ snapshot: Snapshot, _ progress: inout Progress)
@@ -26,20 +26,20 @@ extension RegionReplay {
         let check = samples.check(for: region, reaching: entries.last?.position.index ?? 0)
         var delivery = WALDelivery(to: region, log: wal.id, .entries(entries))
         delivery.check = check?.sample
-        let attempt = await attempt(batch, snapshot, &progress) { [delivery] in
+        let attempt = await attemptSend(batch, snapshot: snapshot, progress: &progress) { [delivery] in
             let received = try await delivery.send(to: target, for: batch)
             response.withLock { $0 = received }
         }
         samples.note(response.withLock { $0 }, from: region, to: check)
         guard case .delivered = attempt.outcome, let response = response.withLock({ $0 }) else {
             noteBlockage(afterFailed: attempt, wal, &progress)
-            return try await conclude(attempt, batch, snapshot, &progress)
+            return try await handleOutcome(of: attempt, batch: batch, snapshot: snapshot, progress: &progress)
         }
         let through = FailoverCommand.QueuePlace(queue: batch.queue, position: batch.through)
-        try await report(response, through: through, wal, snapshot, &progress)
+        try await reportResponse(response, through: through, wal: wal, snapshot: snapshot, progress: &progress)
         guard response.fits else { return progress.wait.begin(Self.probeMilliseconds, for: nil, at: elapsed) }
-        await delivered(batch, attempt, &progress)
-        noteSpeed(of: batch.entries.count, sentAt: attempt.started, &progress)
+        await recordDelivery(batch, attempt, &progress)
+        updateThroughput(of: batch.entries.count, sentAt: attempt.started, &progress)
     }
 
     /// Checks that the database of an idle region has applied the whole log (rule R6).
@@ -56,7 +56,7 @@ extension RegionReplay {
         guard let response else {
             return noteBlockage(afterProbeError: status.withLock { $0.lastError }, wal, &progress)
         }
-        try await report(response, through: nil, wal, snapshot, &progress)
+        try await reportResponse(response, through: nil, wal: wal, snapshot: snapshot, progress: &progress)
     }
 
     /// Takes one step of a reset of the write-ahead log for this region (rule R9).
@@ -98,12 +98,12 @@ extension RegionReplay {
         var delivery = delivery
         delivery.check = check?.sample
         let (target, response) = (try walTarget(), Lock<WALResponse?>(nil))
-        let outcome = await send.run(timeout: Self.responseMilliseconds, probes?.nextReturn()) { [delivery] in
+        let outcome = await send.run(timeout: Self.responseMilliseconds, probes?.recoveryWaiter()) { [delivery] in
             let received = try await delivery.send(to: target, for: nil)
             response.withLock { $0 = received }
         }
         samples.note(response.withLock { $0 }, from: region, to: check)
-        if outcome.isDelivered { await queues.heard(from: region) }
+        if outcome.isDelivered { await queues.recordHeartbeat(from: region) }
         guard let reason = outcome.failure else {
             _ = unverified.end()
             status.withLock { $0.lastError = nil }
@@ -118,12 +118,12 @@ extension RegionReplay {
 
     /// Reports a database's response to the store, unless it would change nothing, because on replicas each command
     /// costs a Raft entry.
-    private func report(
+    private func reportResponse(
         _ response: WALResponse,
         through: FailoverCommand.QueuePlace?,
-        _ wal: WALState,
-        _ snapshot: Snapshot,
-        _ progress: inout Progress
+        wal: WALState,
+        snapshot: Snapshot,
+        progress: inout Progress
     ) async throws(HoldfastError) {
         progress.probedAt = elapsed
         noteBlockage(reportedIn: response, wal, &progress)

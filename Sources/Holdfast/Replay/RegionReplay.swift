@@ -121,7 +121,9 @@ final class RegionReplay: Sendable {
 
     /// Returns once the queue has changed since `version`.
     private func waitForChange(after version: UInt64) async {
-        await queues.withStoreReleased(.wait(milliseconds: .max)) { await queues.change(of: region, after: version) }
+        await queues.withStoreReleased(.wait(milliseconds: .max)) {
+            await queues.waitForChange(of: region, after: version)
+        }
     }
 
     /// Returns once the queue has changed since `version`, or after `milliseconds`.
@@ -132,8 +134,8 @@ final class RegionReplay: Sendable {
     /// Sends until the service stops; returns the error if a fatal store error has ended the loop.
     func run(_ claim: QueueClaim?) async -> HoldfastError? {
         defer { withExtendedLifetime(claim) {} }
-        queues.board.show(status, of: region)
-        defer { queues.board.show(nil, of: region) }
+        queues.consumers.register(status, of: region)
+        defer { queues.consumers.register(nil, of: region) }
         metrics.blocked(milliseconds: 0)
         defer { publish(blockedMilliseconds: nil) }
         // Run the liveness probes and the comparison in child tasks, which are cancelled when this function returns.
@@ -159,7 +161,7 @@ final class RegionReplay: Sendable {
                     progress.isAway = true
                     publish(blockedMilliseconds: nil)
                     if !isEnding { await waitForChange(after: version) }
-                default: await waitOut(error, &progress)
+                default: await backOff(after: error, &progress)
                 }
             }
         }
@@ -167,7 +169,7 @@ final class RegionReplay: Sendable {
     }
 
     /// Backs off after a store error; the region is not at fault, so congestion control is unaffected.
-    func waitOut(_ error: HoldfastError, _ progress: inout Progress) async {
+    func backOff(after error: HoldfastError, _ progress: inout Progress) async {
         let troubles = status.withLock { status in
             status.storeError = error
             status.storeFailures += 1
@@ -184,7 +186,7 @@ final class RegionReplay: Sendable {
         let most = progress.pace.settings.backoffMaxMilliseconds(after: troubles)
         // The jitter must not cancel the wait, or the retry would follow the error immediately.
         let end = elapsed + max(1, Int64.random(in: 0...most))
-        while !isEnding, end > elapsed { await doze(end - elapsed) }
+        while !isEnding, end > elapsed { await sleepUntilNextPoll(end - elapsed) }
     }
 
     /// Clears the recorded store error after a successful operation.
@@ -224,10 +226,10 @@ final class RegionReplay: Sendable {
             }
         }
         if snapshot.row.isPaused { return try await waitOutPause(snapshot) }
-        guard snapshot.row.entries > 0, !queues.board.isInterrupted(region) else {
+        guard snapshot.row.entries > 0, !queues.consumers.isInterrupted(region) else {
             return await waitForChange(after: snapshot.version)
         }
-        guard !isWaiting(&progress) else {
+        guard !isBackingOff(&progress) else {
             return await sleep(progress.wait.end - elapsed, afterHeartbeat: progress.heartbeats)
         }
         var allowance = progress.pace.allowance(at: elapsed, grownTo: grownEntries(snapshot, progress))
@@ -239,15 +241,16 @@ final class RegionReplay: Sendable {
         // The region's database has diverged from the log. One entry is enough to find out whether it has been
         // replaced.
         if snapshot.wal != nil, snapshot.row.needsResync { allowance.entries = 1 }
-        if isSearching(snapshot, progress) {
+        if isBisecting(snapshot, progress) {
             // Binary search for the rejected entry: send the first half of the candidates.
             let suspects = Int(progress.suspectThrough - snapshot.row.headPosition + 1)
             allowance.entries = min(allowance.entries, max(1, suspects / 2))
         }
-        guard var reading = try await read(from: nil, allowance, snapshot, progress), !reading.head.entries.isEmpty,
-            try await !parkFollowers(&reading.head, snapshot.settings, &progress)
+        guard var reading = try await readBatch(from: nil, allowance, snapshot, progress),
+            !reading.head.entries.isEmpty,
+            try await !parkEntriesWithParkedKeys(&reading.head, snapshot.settings, &progress)
         else { return }
-        if isSearching(snapshot, progress), snapshot.row.hasGaps {
+        if isBisecting(snapshot, progress), snapshot.row.hasGaps {
             // Some positions in the queue have no entry, so their range overestimates the number of candidates. Send
             // only the entries in the first half of the range.
             let (first, through) = (reading.head.entries.firstPosition, progress.suspectThrough)
@@ -255,7 +258,7 @@ final class RegionReplay: Sendable {
             reading.head.entries = reading.head.entries.prefix { $0.position <= last }
         }
         if let target = pipelineTarget(snapshot) {
-            return try await pipeline(reading, to: target, claim: claim, snapshot, &progress)
+            return try await runPipeline(reading, to: target, claim: claim, snapshot, &progress)
         }
         try await deliver(
             batch(of: reading.head, attempt: Int(progress.attempts) + 1, claim: claim),
@@ -305,13 +308,13 @@ final class RegionReplay: Sendable {
     }
 
     /// Whether the backoff is still in effect, after taking new heartbeats and ``retryNow()`` into account.
-    private func isWaiting(_ progress: inout Progress) -> Bool {
+    private func isBackingOff(_ progress: inout Progress) -> Bool {
         guard progress.wait.end > elapsed else { return false }
         let heartbeats = queues.heartbeats.version(of: region)
         if isRetryWanted.exchange(false, ordering: .acquiring) {
             progress.wait.skip()
         } else if heartbeats != progress.heartbeats {
-            progress.wait.heard()
+            progress.wait.shortenAfterHeartbeat()
         }
         progress.heartbeats = heartbeats
         return progress.wait.end > elapsed
@@ -322,9 +325,9 @@ final class RegionReplay: Sendable {
     /// If `known` is given, a heartbeat that raises the region's heartbeat count above it ends the sleep early.
     private func sleep(_ milliseconds: Int64, afterHeartbeat known: UInt64? = nil) async {
         await queues.withStoreReleased(.wait(milliseconds: milliseconds)) {
-            guard let known else { return await doze(milliseconds) }
+            guard let known else { return await sleepUntilNextPoll(milliseconds) }
             await withTaskGroup { group in
-                group.addTask { await self.doze(milliseconds) }
+                group.addTask { await self.sleepUntilNextPoll(milliseconds) }
                 group.addTask { await self.queues.heartbeats.wait(for: self.region, after: known) }
                 await group.next()
                 group.cancelAll()
@@ -333,14 +336,14 @@ final class RegionReplay: Sendable {
     }
 
     /// Sleeps for at most one polling interval, so that the caller notices changed settings; a shutdown ends the sleep.
-    private func doze(_ milliseconds: Int64) async {
+    private func sleepUntilNextPoll(_ milliseconds: Int64) async {
         await stop.wait(for: nil, after: 0, atMost: min(milliseconds, Self.pollIntervalMilliseconds), by: time)
     }
 
     // MARK: Status and logging
 
     func publish(_ progress: Progress, _ snapshot: Snapshot) {
-        let (pace, batch) = (progress.pace, progress.pace.batch(grownTo: grownEntries(snapshot, progress)))
+        let (pace, batch) = (progress.pace, progress.pace.batchLimit(grownTo: grownEntries(snapshot, progress)))
         status.withLock { status in
             status.entriesPerSecondMax = pace.rateNow
             status.batchEntriesMax = Int(batch)

@@ -43,7 +43,7 @@ final class ReplayProbes: Sendable {
 
     /// Records a response from the region; returns whether it ends an outage.
     @discardableResult
-    func heard() -> Bool {
+    func recordResponse() -> Bool {
         let (now, usual) = (queues.source.elapsedMilliseconds, usualMilliseconds)
         return state.withLock { state in
             defer { state = State(heardAt: now) }
@@ -52,7 +52,7 @@ final class ReplayProbes: Sendable {
     }
 
     /// Records that a send or probe has failed, so that the next probe comes sooner.
-    func failed() {
+    func recordFailure() {
         let isFirst = state.withLock { state in
             defer { state.hasFailed = true }
             return !state.hasFailed
@@ -61,7 +61,7 @@ final class ReplayProbes: Sendable {
     }
 
     /// Returns a function that waits until the region next recovers from an outage.
-    func nextReturn() -> @Sendable () async -> Void {
+    func recoveryWaiter() -> @Sendable () async -> Void {
         let known = returns.version(of: region)
         return { [returns, region] in await returns.wait(for: region, after: known) }
     }
@@ -78,7 +78,7 @@ final class ReplayProbes: Sendable {
                 let interval = state.hasFailed ? min(usualMilliseconds, Self.retryMilliseconds) : usualMilliseconds
                 let passed = [state.heardAt, askedAt].compactMap { $0.map { now - $0 } }.min() ?? interval
                 if passed >= interval {
-                    group.addTask { await self.ask() }
+                    group.addTask { await self.sendProbe() }
                     askedAt = now
                 }
                 let left = passed >= interval ? interval : interval - passed
@@ -89,12 +89,16 @@ final class ReplayProbes: Sendable {
         }
     }
 
-    private func ask() async {
+    private func sendProbe() async {
         guard (try? await queues.source.run(within: Self.responseTimeoutMilliseconds, probe)) != nil else {
-            return failed()
+            return recordFailure()
         }
-        let isBack = heard()
-        if areHeartbeats.withLock({ $0 }) { await queues.heard(from: region) } else { queues.heartbeats.wake(region) }
+        let isBack = recordResponse()
+        if areHeartbeats.withLock({ $0 }) {
+            await queues.recordHeartbeat(from: region)
+        } else {
+            queues.heartbeats.wake(region)
+        }
         if isBack { returns.wake(region) }
     }
 }

@@ -11,7 +11,7 @@ package protocol ReplayQueues: Sendable {
     /// The store with the queues; nil if another process can have it open.
     var ownStore: ReplayStore? { get }
     var logger: Logger { get }
-    var board: ConsumerRegistry { get }
+    var consumers: ConsumerRegistry { get }
     /// Wakes the tasks that wait for a queue to change.
     var signal: QueueSignal { get }
     /// Counts the heartbeats of each region, and wakes the tasks that wait for one.
@@ -45,7 +45,7 @@ package protocol ReplayQueues: Sendable {
     ) async throws(HoldfastError) -> ReplayStore.Head
 
     /// Returns once a queue may have changed since `version`.
-    func change(of region: RegionID, after version: UInt64) async
+    func waitForChange(of region: RegionID, after version: UInt64) async
 
     /// Runs `body`, a wait or a send that does not use the store, so that an implementation may release the store
     /// meanwhile.
@@ -57,7 +57,7 @@ package protocol ReplayQueues: Sendable {
     func execute(_ command: FailoverCommand, adding puts: [Int]) async throws(HoldfastError) -> FailoverOutcome
 
     /// Counts a delivery to a region, or its response to a probe, as its heartbeat.
-    func heard(from region: RegionID) async
+    func recordHeartbeat(from region: RegionID) async
 }
 
 /// Queues in a store that this process has open.
@@ -93,7 +93,7 @@ extension ReplayQueues {
     package func begin() {}
     package func end() async {}
 
-    package func change(of region: RegionID, after version: UInt64) async {
+    package func waitForChange(of region: RegionID, after version: UInt64) async {
         await signal.wait(for: region, after: version)
     }
 
@@ -130,14 +130,14 @@ package struct LocalQueues: StoreQueues {
     }
 
     package var store: ReplayStore { controller.store }
-    package var board: ConsumerRegistry { controller.board }
+    package var consumers: ConsumerRegistry { controller.consumers }
     package var source: any TimeSource { controller.clock.source }
     package var now: Timestamp { controller.now }
     package var regions: [RegionID] { controller.configuration.regions }
     package var suspectAfterMilliseconds: Int64 { controller.configuration.suspectAfterMilliseconds }
 
-    package func begin() { controller.lastOut.enter() }
-    package func end() async { if controller.lastOut.leave() { await controller.close() } }
+    package func begin() { controller.shutdownRefCount.retain() }
+    package func end() async { if controller.shutdownRefCount.release() { await controller.close() } }
 
     package func execute(
         _ command: FailoverCommand,
@@ -148,7 +148,7 @@ package struct LocalQueues: StoreQueues {
         try await controller.execute(command, adding: puts, by: "the write-ahead log")
     }
 
-    package func heard(from region: RegionID) async {
+    package func recordHeartbeat(from region: RegionID) async {
         guard hearsPrimary || region != controller.actingPrimary else { return store.heartbeats.wake(region) }
         await controller.noteDelivery(to: region)
     }

@@ -34,7 +34,7 @@ struct ReplayWait: Sendable {
     }
 
     /// Shortens the backoff after a heartbeat from the region, if that is allowed.
-    mutating func heard() {
+    mutating func shortenAfterHeartbeat() {
         guard endAfterHeartbeat < end else { return }
         end = endAfterHeartbeat
         isShortened = true

@@ -11,13 +11,15 @@ extension ReplicatedQueues: ControlTarget {
     var leases: LeaseTracker { replica.leases }
     var commandVersion: UInt32 { replica.stateMachine.version }
 
-    func newest() async throws(HoldfastError) -> FailoverMachine { try await controller.machine(.linearizable) }
+    func linearizableMachine() async throws(HoldfastError) -> FailoverMachine {
+        try await controller.machine(.linearizable)
+    }
 
     /// Whether some replica is presumably delivering the region's queue.
     ///
     /// Only the leader delivers, and it may be another replica, so this checks whether `whileLeading` work is
     /// configured.
-    func isSent(_ region: RegionID) -> Bool {
+    func isReplaying(_ region: RegionID) -> Bool {
         replica.whileLeading != nil && replica.stateMachine.version >= FailoverCommand.choosingVersion
     }
 
@@ -25,8 +27,8 @@ extension ReplicatedQueues: ControlTarget {
         _ writes: [OutstandingWrite],
         new: [NewWrite],
         to regions: [RegionID],
-        _ ifEpoch: UInt64?,
-        _ waitMilliseconds: Int64,
+        ifEpoch: UInt64?,
+        waitMilliseconds: Int64,
         as requeue: Requeue?
     ) async throws(HoldfastError) -> [AppendReceipt] {
         do throws(HoldfastError) {
@@ -58,8 +60,8 @@ extension ReplicatedQueues: ControlTarget {
         let outcome = try await controller.execute(command)
         guard let promoted, case .promotion(let promotion) = outcome else { return outcome }
         for event in promotion.events where event.lead != nil {
-            replica.options.logger.lead(event, by: caller)
-            board.countFailover(event, isAutomatic: false)
+            replica.options.logger.logPrimaryChange(event, by: caller)
+            consumers.countFailover(event, isAutomatic: false)
         }
         promoted(promotion)
         return outcome
@@ -71,7 +73,7 @@ extension ReplicatedQueues: ControlTarget {
         let (bare, context) = command.parts
         switch bare {
         case .heartbeat(let region):
-            if context.ifEpoch != nil { try context.check(try await newest()) }
+            if context.ifEpoch != nil { try context.check(try await linearizableMachine()) }
             guard try replica.recordHeartbeat(region) else { return .events([]) }
         case .acknowledge(let region, let position, let batch, let ifEpoch):
             guard let served = try servedBatch(at: position, of: region), batch == nil else { break }
@@ -134,7 +136,7 @@ extension ReplicatedQueues: ControlTarget {
     }
 
     func health() async throws(HoldfastError) -> Health {
-        await Health(store, try await controller.machine(.local), board, now: now)
+        await Health(store, try await controller.machine(.local), consumers, now: now)
     }
 
     func acceptClock() throws(HoldfastError) {
@@ -144,7 +146,7 @@ extension ReplicatedQueues: ControlTarget {
         )
     }
 
-    func updateFiles() async throws(HoldfastError) {
+    func flushToFiles() async throws(HoldfastError) {
         try await replica.wait(for: .linearizable)
         _ = try await replica.stateMachine.sync()
     }

@@ -55,7 +55,7 @@ struct ReplicatedQueues: StoreQueues {
 
     var replica: Replica { controller.replica }
     var store: ReplayStore { replica.stateMachine.store }
-    var board: ConsumerRegistry { replica.consumers }
+    var consumers: ConsumerRegistry { replica.consumers }
     var source: any TimeSource { replica.clock.source }
     var now: Timestamp { replica.clock.now.time }
     var regions: [RegionID] { machine?.configuration.regions ?? [] }
@@ -67,11 +67,11 @@ struct ReplicatedQueues: StoreQueues {
     ) async throws(HoldfastError) -> FailoverOutcome {
         let outcome = try await controller.execute(command)
         // With write-ahead replication, a response from a region's database can cause a change of primary.
-        for event in outcome.events { replica.options.logger.lead(event, by: "the write-ahead log") }
+        for event in outcome.events { replica.options.logger.logPrimaryChange(event, by: "the write-ahead log") }
         return outcome
     }
 
-    func heard(from region: RegionID) async {
+    func recordHeartbeat(from region: RegionID) async {
         // A response from the primary does not count as its heartbeat, because it does not prove that the primary is
         // serving clients. Still wake the primary's replay, because its queue may have a backlog too.
         guard region != machine?.actingPrimary else { return store.heartbeats.wake(region) }

@@ -104,7 +104,7 @@ import Testing
         let deployment = try await Deployment()
         let controller = deployment.controller
         let refusals = Lock(Array(repeating: HoldfastError.full(nil, limit: .disk, "The disk is full."), count: 2))
-        let receipts = try await controller.line.append(to: [eu], bytes: 2, within: 1000) {
+        let receipts = try await controller.backpressure.append(to: [eu], bytes: 2, within: 1000) {
             (turn) throws(HoldfastError) in
             if let refusal = refusals.withLock({ $0.popLast() }) { throw refusal }
             return try await controller.store.append([write(1)], to: [eu], ifEpoch: nil, at: controller.now, turn: turn)

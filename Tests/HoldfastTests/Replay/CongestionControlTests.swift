@@ -90,9 +90,9 @@ private func simulate(
             continue
         }
         let entries = adapts ? allowance.entries : Int(settings.batchEntriesMax)
-        pace.sending(entries: entries, bytes: entries, at: Int64(now))
+        pace.chargeRateLimits(entries: entries, bytes: entries, at: Int64(now))
         if outage.contains(Int(now / 1000)) {
-            pace.missed()
+            pace.recordUnreachable()
             let wait = Double(Int64.random(in: 0...pace.backoffMaxMilliseconds, using: &random))
             now = min(now + 1 + wait, Double(outage.upperBound) * 1000)
             continue
@@ -213,7 +213,7 @@ private func simulate(
     @Test("after an outage the first batch is small, and a region that fails then gets half of it") func probe() {
         var pace = CongestionControl(ReplaySettings(batchEntriesMax: 256))
         for _ in 0..<10 { pace.succeeded(entries: pace.allowance(at: 0).entries, after: 1, at: 0) }
-        for _ in 0..<10 { pace.missed() }
+        for _ in 0..<10 { pace.recordUnreachable() }
         #expect(pace.allowance(at: 0).entries == 16)
         #expect(pace.rate == nil)
         var back = pace
@@ -308,7 +308,7 @@ private func simulate(
                 continue
             }
             #expect(allowance.bytes == 1000)
-            pace.sending(entries: 1, bytes: allowance.bytes, at: now)
+            pace.chargeRateLimits(entries: 1, bytes: allowance.bytes, at: now)
             sent += allowance.bytes
         }
         #expect((20_000...21_000).contains(sent))

@@ -44,7 +44,7 @@ import Testing
         var tuning = LinkTuning()
         func send(_ position: UInt64) -> LinkTuning.Sent {
             let entry = QueueEntry(position: position, enqueuedAt: Timestamp(milliseconds: 1), write: write(position))
-            return tuning.sending(QueueEntries([entry]), after: nil, isGrown: false, isPlain: false, at: 0)
+            return tuning.prepareSend(QueueEntries([entry]), after: nil, isGrown: false, isPlain: false, at: 0)
         }
         let (first, second) = (send(1), send(2))
         tuning.succeeded(second, ReceiverFeatures(headers: ["holdfast-window": "8"]), after: 1, timeout: 1000, at: 0)
@@ -73,7 +73,7 @@ import Testing
             else { continue }
             let entry = QueueEntry(position: UInt64(now), enqueuedAt: Timestamp(milliseconds: now), write: write(1))
             let after = flights.isEmpty ? nil : UInt64(lastStart)
-            let sent = tuning.sending(QueueEntries([entry]), after: after, isGrown: false, isPlain: false, at: now)
+            let sent = tuning.prepareSend(QueueEntries([entry]), after: after, isGrown: false, isPlain: false, at: now)
             receiverIsFree = max(receiverIsFree, now + roundTrip / 2) + transaction
             delays += (lastStart..<now).map { receiverIsFree - $0 }
             flights.append((sent, now, receiverIsFree + roundTrip / 2))

@@ -238,7 +238,7 @@ private let patient = ReplaySettings(backoffBaseMilliseconds: 30_000, backoffMax
             var waits: [Int64] = []
             for _ in 0..<8 {
                 wait.begin(30_000, for: unavailable, at: 1000)
-                wait.heard()
+                wait.shortenAfterHeartbeat()
                 waits.append(wait.end - 1000)
             }
             let expected: [Int64] =
@@ -248,7 +248,7 @@ private let patient = ReplaySettings(backoffBaseMilliseconds: 30_000, backoffMax
             #expect(waits == expected)
             wait.succeeded()
             wait.begin(30_000, for: unavailable, at: 1000)
-            wait.heard()
+            wait.shortenAfterHeartbeat()
             #expect(wait.end == 1000)
         }
     }

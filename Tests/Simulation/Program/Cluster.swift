@@ -173,7 +173,7 @@ final class Cluster: @unchecked Sendable {
         let target = controller.target
         while target.machine == nil { try await Task.sleep(for: .milliseconds(100)) }
         let receivers = regions.map { ($0.id, Receiver(region: $0, sender: endpoint) as any ReplayTarget) }
-        async let _: Void = { while await pause(1000) { await target.readmitReturned() } }()
+        async let _: Void = { while await pause(1000) { await target.readmitRecoveredRegions() } }()
         try await ReplayService(target, targets: Dictionary(uniqueKeysWithValues: receivers), graceMilliseconds: 5000)
             .run()
     }

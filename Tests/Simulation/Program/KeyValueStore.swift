@@ -108,7 +108,7 @@ final class KeyValueStore: @unchecked Sendable {
         isRunning = false
         for task in tasks { await task.value }
         let health = await client.retrying { controller in
-            _ = try await controller.target.newest()
+            _ = try await controller.target.linearizableMachine()
             return try await controller.target.health()
         }
         for mirror in mirrors {

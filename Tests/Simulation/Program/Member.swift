@@ -136,7 +136,7 @@ enum Controller {
 
     /// The first entries of a queue, from a linearizable read.
     func head(of region: RegionID, entriesMax: Int) async throws -> [QueueEntry] {
-        _ = try await target.newest()
+        _ = try await target.linearizableMachine()
         return Array(try await target.readHead(region, from: nil, entriesMax: entriesMax, bytesMax: 1 << 20).entries)
     }
 }

@@ -160,7 +160,7 @@ final class Restorer: @unchecked Sendable {
     private func clearMarks(primary: RegionID) async {
         let state = await newestState()
         let regions = await client.retrying { controller in
-            _ = try await controller.target.newest()
+            _ = try await controller.target.linearizableMachine()
             return try await controller.target.health().regions
         }
         unmarked += regions.filter { !$0.needsResync && $0.region != primary }.map(\.region)
@@ -171,7 +171,9 @@ final class Restorer: @unchecked Sendable {
         }
     }
 
-    private func newestState() async -> FailoverMachine { await client.retrying { try await $0.target.newest() } }
+    private func newestState() async -> FailoverMachine {
+        await client.retrying { try await $0.target.linearizableMachine() }
+    }
 
     private func newPath() -> String {
         files += 1

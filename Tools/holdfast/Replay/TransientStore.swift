@@ -29,7 +29,7 @@ final class TransientStore: ReplayQueues {
 
     let signal = QueueSignal()
     let heartbeats = QueueSignal()
-    let board = ConsumerRegistry()
+    let consumers = ConsumerRegistry()
     let region: RegionID
     let storeID: StoreID
     /// The deployment's regions and its heartbeat timeout, both read once when the replay begins.
@@ -215,7 +215,7 @@ extension TransientStore {
         return head
     }
 
-    func change(of region: RegionID, after version: UInt64) async {
+    func waitForChange(of region: RegionID, after version: UInt64) async {
         // Poll, because changes by other processes do not wake this one.
         await signal.wait(for: region, after: version, atMost: Self.readMilliseconds, by: source)
     }
@@ -228,7 +228,7 @@ extension TransientStore {
         return try await opened().execute(command, ["rowBytes": puts.isEmpty ? nil : puts])
     }
 
-    func heard(from region: RegionID) async {
+    func recordHeartbeat(from region: RegionID) async {
         heartbeats.wake(region)
         // Record the heartbeat only if the store is already open, because reopening it would block other processes.
         let (now, time) = (state.withLock { $0 }, System.elapsedMilliseconds)

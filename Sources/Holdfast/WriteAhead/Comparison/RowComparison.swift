@@ -25,7 +25,7 @@ struct RowComparison {
     private var sinceSave: Stopwatch?
     private var attempts = 0
 
-    private var exchange: SampleExchange { target.board.samples }
+    private var exchange: SampleExchange { target.consumers.samples }
     private var time: any TimeSource { target.source.polling }
 
     /// Compares until the task is cancelled.
@@ -39,7 +39,7 @@ struct RowComparison {
                 target.commandVersion >= FailoverCommand.rowComparisonVersion
             {
                 // The replays report the errors of the store, and the next step tries again.
-                isUrgent = (try? await target.board.samples.turn.with { try await comparison.step() }) ?? false
+                isUrgent = (try? await target.consumers.samples.turn.with { try await comparison.step() }) ?? false
             }
             if !isUrgent { try? await comparison.time.sleep(milliseconds: 200) }
         }

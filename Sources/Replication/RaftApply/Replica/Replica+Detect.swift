@@ -97,7 +97,7 @@ extension Replica {
         let command = step.caused(by: .detector, version: stateMachine.version)
         guard case .promotion(let promotion) = try await session.execute(command) else { return }
         if machine.leases.closing?.kind == .automaticFailover { duties.withLock { $0.automaticFailovers += 1 } }
-        for event in promotion.events { options.logger.lead(event, by: LeadCause.detector.caller) }
+        for event in promotion.events { options.logger.logPrimaryChange(event, by: LeadCause.detector.caller) }
     }
 
     /// Promotes another region if the acting primary is suspect and automatic failover is on.
@@ -121,7 +121,7 @@ extension Replica {
             let command = FailoverCommand.demoteAndPromote(primary.region, ifEpoch: machine.epoch)
             let outcome = try await session.execute(command.caused(by: .detector, version: stateMachine.version))
             duties.withLock { $0.automaticFailovers += 1 }
-            for event in outcome.events { options.logger.lead(event, by: LeadCause.detector.caller) }
+            for event in outcome.events { options.logger.logPrimaryChange(event, by: LeadCause.detector.caller) }
         } catch {
             // These two refusals mean that the roles or states changed after the trial run. Ignore them; the failure
             // detector decides again in its next round.

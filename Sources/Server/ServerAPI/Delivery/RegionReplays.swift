@@ -61,7 +61,7 @@ package struct RegionReplays: Sendable {
         guard target.machine?.statuses.contains(where: \.awaitsReadmission) == true,
             (try? await target.store.read { $0.superblock.hasWAL }) == true
         else { return }
-        await target.readmitReturned()
+        await target.readmitRecoveredRegions()
     }
 
     /// Delivers to the region's receiver, and restarts the replay whenever the receiver's configuration changes.

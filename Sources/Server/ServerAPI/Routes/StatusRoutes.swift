@@ -64,7 +64,7 @@ extension Route {
                 api,
                 _ in
                 let queues = api.backend.isSending ? try await api.backend.view(.local).queues : []
-                return .json(api.deliveries.json(queues, registry: api.backend.target?.board))
+                return .json(api.deliveries.json(queues, registry: api.backend.target?.consumers))
             },
             .get("/metrics", .read, "Returns the metrics for Prometheus.", nil, returns: .other(type: "text/plain")) {
                 api,

@@ -111,8 +111,8 @@ extension NodeAPI {
     private func sessionResponse(to request: APIRequest) async -> ControlMessage {
         do throws(HoldfastError) {
             let target = try backend.requireTarget()
-            return try await ControlSession(by: request.caller) { target }.answer(
-                try ControlMessage(decoding: request.body[...])
+            return try await ControlSession(by: request.caller) { target }.respond(
+                to: try ControlMessage(decoding: request.body[...])
             ) { _ in }
         } catch {
             return ControlMessage(error)

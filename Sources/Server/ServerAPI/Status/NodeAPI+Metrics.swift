@@ -64,7 +64,7 @@ extension NodeAPI {
     /// Only one replica counts each failover, so the sum over all replicas is the total.
     private func failovers(_ reason: FailoverReason) -> UInt64 {
         if reason == .automatic, let replicated = backend.replicated { return replicated.replica.automaticFailovers }
-        return backend.target?.board.failovers(reason) ?? 0
+        return backend.target?.consumers.failovers(reason) ?? 0
     }
 
     private func addDeployment(_ view: ReplicaView, to exposition: inout Exposition) {
@@ -105,7 +105,7 @@ extension NodeAPI {
             var health = Health.Region(status, queue, now: backend.time)
             health.rowDifference = comparison?.diagnosis(of: queue.region)
             if backend.isSending {
-                health.blockedMilliseconds = backend.target?.board.blockedMilliseconds(of: queue.region)
+                health.blockedMilliseconds = backend.target?.consumers.blockedMilliseconds(of: queue.region)
                 let delivery = sends.first { $0.region == queue.region }
                 (health.lacksAddress, health.isFailing) = (
                     delivery == nil, health.isFailing || delivery?.failure != nil

@@ -75,7 +75,7 @@ extension NodeAPI {
     private func sends(_ progress: ClusterProgress?, _ queues: [QueueStatistics]) async -> [String: JSON]? {
         var response: JSON?
         if backend.isSending {
-            response = deliveries.json(queues, registry: backend.target?.board)
+            response = deliveries.json(queues, registry: backend.target?.consumers)
         } else if let address = progress?.members.first(where: { $0.report.member == progress?.leader })?.address {
             let cluster = backend.replicated?.cluster
             response = try? await cluster?.get(address + "/deliveries", within: Self.leaderMilliseconds)

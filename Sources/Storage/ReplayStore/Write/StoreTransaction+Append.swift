@@ -336,7 +336,7 @@ extension StoreTransaction {
             // Record each stretch of consecutive sequences between this run's duplicates as one range.
             var start = run.firstIndex
             let end = run.firstIndex + run.count
-            func take(upTo stop: Int) {
+            func recordSeen(upTo stop: Int) {
                 guard stop > start else { return }
                 seen?.ranges.insert(
                     incarnation: run.incarnation,
@@ -346,12 +346,12 @@ extension StoreTransaction {
             }
             while nextDuplicate < duplicates.count, duplicates[nextDuplicate] < end {
                 if duplicates[nextDuplicate] >= start {
-                    take(upTo: duplicates[nextDuplicate])
+                    recordSeen(upTo: duplicates[nextDuplicate])
                     start = duplicates[nextDuplicate] + 1
                 }
                 nextDuplicate += 1
             }
-            take(upTo: end)
+            recordSeen(upTo: end)
         }
         var trimmed: RegionID?
         for run in runs where run.origin != trimmed {

@@ -184,7 +184,7 @@ private struct LocalControl: Control {
     }
 
     func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
-        try await session.answer(request, report: report)
+        try await session.respond(to: request, report: report)
     }
 
     func close() async { await controller.close() }
@@ -232,7 +232,7 @@ private struct ServiceControl: Control {
         try await withTaskCancellationHandler {
             await onQueue(queue) { () throws(HoldfastError) in try client.ask(request, report: report) }
         } onCancel: {
-            client.end()
+            client.shutDown()
         }.get()
     }
 
@@ -240,7 +240,7 @@ private struct ServiceControl: Control {
         // Ask the replica to flush, because the next command may read its files. If the request fails, the change
         // reaches the files a second later anyway.
         if client.isReplica { _ = try? await answer(ControlMessage("look")) }
-        client.end()
+        client.shutDown()
     }
 }
 

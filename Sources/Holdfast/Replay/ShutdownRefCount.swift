@@ -9,10 +9,10 @@ struct ShutdownRefCount: Sendable {
     private let users = Lock((services: 0, isLeft: false))
 
     /// Registers a replay service that uses the controller.
-    func enter() { users.withLock { $0.services += 1 } }
+    func retain() { users.withLock { $0.services += 1 } }
 
     /// Unregisters a service; true if it was the last user, and must close the controller.
-    func leave() -> Bool {
+    func release() -> Bool {
         users.withLock { users in
             users.services -= 1
             guard users.services == 0, users.isLeft else { return false }
@@ -22,7 +22,7 @@ struct ShutdownRefCount: Sendable {
     }
 
     /// Hands the closing of the store over to the replay services that are still running; false if there are none.
-    func leaveOpen() -> Bool {
+    func deferClose() -> Bool {
         users.withLock { users in
             users.isLeft = users.services > 0
             return users.isLeft

@@ -7,13 +7,13 @@ internal import ReplayStore
 /// There is one ``WaitList`` for each region's queue, and one for the disk. When entries leave a queue, the calls at
 /// the front of its list retry together in an `AppendRound`, so those that fit share one sync. A call that then finds
 /// another region's queue full moves to that region's list, together with the later calls that need that queue too.
-final class AppendLine: Sendable {
+final class AppendBackpressure: Sendable {
     /// Tries the append once; the turn is nil if no earlier call waits.
     typealias Attempt = @Sendable (AppendRound.Turn?) async throws(HoldfastError) -> [AppendReceipt]
 
     private typealias Waiter = WaitList.Waiter
 
-    private struct Line: Sendable {
+    private struct WatchedList: Sendable {
         var list: WaitList
         /// The versions of this queue and of all queues before the last retry, so that no later change is missed.
         var versions: (queue: UInt64, all: UInt64) = (0, 0)
@@ -22,12 +22,12 @@ final class AppendLine: Sendable {
     }
 
     private struct State: Sendable {
-        /// The key nil is the disk's line.
-        var lines: [RegionID?: Line] = [:]
-        var arrivals: UInt64 = 0
+        /// The key nil is the disk's list.
+        var lists: [RegionID?: WatchedList] = [:]
+        var arrivalCount: UInt64 = 0
 
-        /// The key of the line that a waiting call is in.
-        func region(of waiter: Waiter) -> RegionID? { lines.first { $0.value.list[waiter.number] != nil }?.key }
+        /// The key of the list that a waiting call is in.
+        func region(of waiter: Waiter) -> RegionID? { lists.first { $0.value.list[waiter.number] != nil }?.key }
     }
 
     /// How often a full disk is tried again, because nothing signals that another program has freed space.
@@ -52,11 +52,11 @@ final class AppendLine: Sendable {
         _ attempt: @escaping Attempt
     ) async throws(HoldfastError) -> [AppendReceipt] {
         let (number, queued) = state.withLock { state -> (UInt64, Waiter?) in
-            state.arrivals += 1
-            guard !state.lines.isEmpty,
-                let region = ([nil] + regions).first(where: { state.lines[$0]?.list.isBlocking == true })
-            else { return (state.arrivals, nil) }
-            let waiter = Waiter(number: state.arrivals, regions: regions, bytes: bytes())
+            state.arrivalCount += 1
+            guard !state.lists.isEmpty,
+                let region = ([nil] + regions).first(where: { state.lists[$0]?.list.isBlocking == true })
+            else { return (state.arrivalCount, nil) }
+            let waiter = Waiter(number: state.arrivalCount, regions: regions, bytes: bytes())
             update(region, in: &state) { $0.insert(waiter) }
             return (waiter.number, waiter)
         }
@@ -75,7 +75,7 @@ final class AppendLine: Sendable {
     @concurrent private func retry(_ waiter: Waiter, within milliseconds: Int64, _ attempt: @escaping Attempt)
         async throws(HoldfastError) -> [AppendReceipt]
     {
-        if waiter.refusal == nil, let receipts = try await takeTurn(waiter, attempt) { return receipts }
+        if waiter.refusal == nil, let receipts = try await attemptInTurn(waiter, attempt) { return receipts }
         let result = await withTaskGroup(of: Result<[AppendReceipt], HoldfastError>?.self) { group in
             group.addTask { await self.retryUntilCancelled(waiter, attempt) }
             group.addTask {
@@ -101,7 +101,7 @@ final class AppendLine: Sendable {
     {
         while true {
             do throws(HoldfastError) {
-                if let receipts = try await takeTurn(waiter, attempt) { return .success(receipts) }
+                if let receipts = try await attemptInTurn(waiter, attempt) { return .success(receipts) }
             } catch {
                 return .failure(error)
             }
@@ -110,15 +110,15 @@ final class AppendLine: Sendable {
 
     /// Waits for the call's turn, and tries it once.
     ///
-    /// Returns nil if there was no room. With any other outcome, the call has left its line.
-    private func takeTurn(_ waiter: Waiter, _ attempt: Attempt) async throws(HoldfastError) -> [AppendReceipt]? {
+    /// Returns nil if there was no room. With any other outcome, the call has left its list.
+    private func attemptInTurn(_ waiter: Waiter, _ attempt: Attempt) async throws(HoldfastError) -> [AppendReceipt]? {
         do throws(HoldfastError) {
             let receipts = try await attempt(try await waitForTurn(waiter))
-            leave(waiter)
+            removeWaiter(waiter)
             return receipts
         } catch {
             guard error.isTemporarilyFull else {
-                let refusal = leave(waiter)
+                let refusal = removeWaiter(waiter)
                 throw error.code == .cancelled ? refusal ?? error : error
             }
             state.withLock { state in
@@ -132,15 +132,15 @@ final class AppendLine: Sendable {
     private func waitForTurn(_ waiter: Waiter) async throws(HoldfastError) -> AppendRound.Turn {
         while !Task.isCancelled {
             let version = waiter.wakeUps.version(of: nil)
-            let turn = state.withLock { $0.lines[$0.region(of: waiter)]?.list.turns[waiter.number] }
+            let turn = state.withLock { $0.lists[$0.region(of: waiter)]?.list.turns[waiter.number] }
             if let turn { return turn }
             await waiter.wakeUps.wait(for: nil, after: version)
         }
         throw Self.cancelled
     }
 
-    /// Removes a call from its line, and returns its latest refusal.
-    @discardableResult private func leave(_ waiter: Waiter) -> HoldfastError? {
+    /// Removes a call from its list, and returns its latest refusal.
+    @discardableResult private func removeWaiter(_ waiter: Waiter) -> HoldfastError? {
         let (refusal, turn) = state.withLock { state in
             update(state.region(of: waiter), in: &state) { ($0[waiter.number]?.refusal, $0.remove(waiter.number)) }
         }
@@ -151,13 +151,13 @@ final class AppendLine: Sendable {
     /// Changes a wait list, and then starts its next round if one is due.
     private func update<Value>(_ region: RegionID?, in state: inout State, _ change: (inout WaitList) -> Value) -> Value
     {
-        // Take the line out of the dictionary, so that changing it does not copy its list.
-        var line = state.lines.removeValue(forKey: region) ?? Line(list: WaitList(region: region))
-        let value = change(&line.list)
-        let transfers = line.list.takeTransfers()
+        // Take the list out of the dictionary, so that changing it does not copy it.
+        var watched = state.lists.removeValue(forKey: region) ?? WatchedList(list: WaitList(region: region))
+        let value = change(&watched.list)
+        let transfers = watched.list.removeTransfers()
         // Waking under the lock cannot deadlock, because no cancellation handler takes it.
-        for waiter in advance(&line, of: region) { waiter.wakeUps.wakeAll() }
-        if line.list.first != nil { state.lines[region] = line }
+        for waiter in startRoundIfDue(&watched, of: region) { waiter.wakeUps.wakeAll() }
+        if watched.list.first != nil { state.lists[region] = watched }
         for (target, waiters) in transfers {
             update(target, in: &state) { list in for waiter in waiters { list.insert(waiter) } }
         }
@@ -165,21 +165,21 @@ final class AppendLine: Sendable {
     }
 
     /// Starts a round unless one is running, and returns the calls that are in it.
-    private func advance(_ line: inout Line, of region: RegionID?) -> [Waiter] {
-        guard line.list.turns.isEmpty else { return [] }
-        if line.list.isRetryDue {
-            line.watcher.take()?.cancel()
-            line.versions = (store.signal.version(of: region), store.signal.version(of: nil))
-        } else if line.watcher == nil {
-            let queue = line.list.first?.refusal?.fullQueue
-            let version = queue == nil ? line.versions.all : line.versions.queue
-            line.watcher = Task { await watch(queue, after: version, for: region) }
+    private func startRoundIfDue(_ watched: inout WatchedList, of region: RegionID?) -> [Waiter] {
+        guard watched.list.turns.isEmpty else { return [] }
+        if watched.list.isRetryDue {
+            watched.watcher.take()?.cancel()
+            watched.versions = (store.signal.version(of: region), store.signal.version(of: nil))
+        } else if watched.watcher == nil {
+            let queue = watched.list.first?.refusal?.fullQueue
+            let version = queue == nil ? watched.versions.all : watched.versions.queue
+            watched.watcher = Task { await waitForCapacity(queue, after: version, for: region) }
         }
-        return line.list.startRound(in: store)
+        return watched.list.startRound(in: store)
     }
 
-    /// Lets the line of `region` retry once `queue` has changed, or any queue if that is nil.
-    private func watch(_ queue: RegionID?, after version: UInt64, for region: RegionID?) async {
+    /// Lets the list of `region` retry once `queue` has changed, or any queue if that is nil.
+    private func waitForCapacity(_ queue: RegionID?, after version: UInt64, for region: RegionID?) async {
         if region == nil {
             await store.signal.wait(for: nil, after: version, atMost: Self.diskPollMilliseconds, by: SystemTime())
         } else {
