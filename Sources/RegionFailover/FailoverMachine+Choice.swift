@@ -6,7 +6,8 @@ extension FailoverMachine {
     /// The regions are listed in the order in which ``demoteAndPromote(_:ifEpoch:pending:now:)`` chooses them: by tier,
     /// then healthy before recovering, then those without `needsResync`, then those that are not behind, then in
     /// declared order. A region is behind if its oldest queued write has waited longer than `suspectAfterMilliseconds`.
-    /// A region whose rows differ from those of a majority follows all tiers, and those that cannot be promoted come last.
+    /// A region whose rows differ from those of a majority follows all tiers, and those that cannot be promoted come
+    /// last.
     ///
     /// - Parameter pending: The summary of each region's queue.
     /// - Returns: Every region, with its backlog and any obstacle to its promotion.
@@ -32,7 +33,7 @@ extension FailoverMachine {
                     silenceMilliseconds: time.milliseconds(since: regions[index].lastSeen),
                     pending: queue,
                     isBehind: isBehind(queue),
-                    obstacle: obstacle(to: regions[index], pending)
+                    obstacle: promotionError(for: regions[index], pending)
                 )
             },
             silentCandidate: tiers.joined().first { region in
@@ -47,7 +48,7 @@ extension FailoverMachine {
     /// The indices in `regions` of the regions that can be promoted, best candidate first.
     func candidates(_ pending: [RegionID: QueueSummary], comparesAge: Bool) -> [Int] {
         let ranked = tiers.flatMap { tier in
-            let live = tier.compactMap { index(of: $0) }.filter { obstacle(to: regions[$0], pending) == nil }
+            let live = tier.compactMap { index(of: $0) }.filter { promotionError(for: regions[$0], pending) == nil }
             let ranks = live.map { rank(of: regions[$0], pending[regions[$0].region] ?? .empty, comparesAge) }
             // Break ties by the declared order, so that every replica makes the same choice.
             return live.indices.sorted { (ranks[$0], $0) < (ranks[$1], $1) }.map { live[$0] }
@@ -66,7 +67,7 @@ extension FailoverMachine {
     }
 
     /// The error that explains why a region cannot be promoted without `force`; nil if the region is eligible.
-    func obstacle(to status: RegionStatus, _ pending: [RegionID: QueueSummary]) -> FailoverError? {
+    func promotionError(for status: RegionStatus, _ pending: [RegionID: QueueSummary]) -> FailoverError? {
         func refusal(_ reason: String) -> FailoverError {
             FailoverError(
                 code: .illegalTransition,

@@ -13,7 +13,7 @@ extension FailoverMachine {
         let index = try find(region)
         advance(to: now)
         regions[index].lastSeen = time
-        let events = move(index, to: regions[index].stateAfterHeartbeat)
+        let events = transition(index, to: regions[index].stateAfterHeartbeat)
         // The only reason for an automatic failover is that the primary is silent, so its heartbeat aborts the
         // failover.
         if leases.closing?.kind == .automaticFailover, regions[index].role.isActingPrimary { leases.closing = nil }
@@ -37,7 +37,7 @@ extension FailoverMachine {
             events.append(FailoverEvent(kind: .detectorPaused, at: time))
         } else {
             for index in regions.indices where isSilent(regions[index]) {
-                events += move(index, to: regions[index].stateAfterSilence)
+                events += transition(index, to: regions[index].stateAfterSilence)
             }
         }
         lastTick = time
@@ -85,7 +85,7 @@ extension FailoverMachine {
     }
 
     /// Sets the state of a region, and returns an event if the state has changed.
-    private mutating func move(_ index: Int, to state: RegionState) -> [FailoverEvent] {
+    private mutating func transition(_ index: Int, to state: RegionState) -> [FailoverEvent] {
         guard regions[index].state != state else { return [] }
         regions[index].state = state
         return [FailoverEvent(kind: state.event, at: time, region: regions[index].region)]

@@ -37,7 +37,8 @@ extension FailoverMachine {
             )
         }
         let isMember = status.role == .secondary && status.state == .healthy
-        let obstacle = isMember ? nil : obstacle(to: status, pending[region] ?? .empty, maximumPending: maximumPending)
+        let obstacle =
+            isMember ? nil : readmissionError(for: status, pending[region] ?? .empty, maximumPending: maximumPending)
         if let obstacle, !force { throw obstacle }
 
         advance(to: now)
@@ -53,7 +54,9 @@ extension FailoverMachine {
     package static func advisedMaximumPending(_ entries: UInt64) -> UInt64 { max(1000, 2 * entries) }
 
     /// The reason why a region cannot be readmitted without force; nil if there is none.
-    private func obstacle(to status: RegionStatus, _ queue: QueueSummary, maximumPending: UInt64) -> FailoverError? {
+    private func readmissionError(for status: RegionStatus, _ queue: QueueSummary, maximumPending: UInt64)
+        -> FailoverError?
+    {
         guard status.state.isLive else {
             return .illegalTransition(
                 status,

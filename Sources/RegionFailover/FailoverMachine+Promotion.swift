@@ -135,7 +135,7 @@ extension FailoverMachine {
     {
         let new = try find(successor)
         let isForced = force && regions[new].role == .secondary
-        if let obstacle = obstacle(to: regions[new], pending), !isForced || obstacle.code == .needsResync {
+        if let obstacle = promotionError(for: regions[new], pending), !isForced || obstacle.code == .needsResync {
             throw obstacle
         }
         return new

@@ -39,8 +39,8 @@ extension FailoverMachine {
     /// With this command, an operator asserts that the region has been brought up to date by other means. Neither a
     /// promotion nor a forced readmission clears the flag.
     ///
-    /// While ``LeaseRecord/awaitsPrimary`` is set, this is the only region known to have all data, so it also becomes the
-    /// acting primary. If it replaces another region, the events `demoted` and `promoted` follow.
+    /// While ``LeaseRecord/awaitsPrimary`` is set, this is the only region known to have all data, so it also becomes
+    /// the acting primary. If it replaces another region, the events `demoted` and `promoted` follow.
     ///
     /// - Parameters:
     ///   - region: The region that has been resynced.
@@ -53,7 +53,7 @@ extension FailoverMachine {
         pending: [RegionID: QueueSummary],
         now: Timestamp
     ) throws(FailoverError) -> [FailoverEvent] {
-        let promotion = leases.awaitsPrimary ? try namePrimary(region, pending, now) : []
+        let promotion = leases.awaitsPrimary ? try forcePrimary(region, pending, now) : []
         return try mark(region, .resyncCleared, isChange: pending[region]?.needsResync == true, now: now) + promotion
     }
 

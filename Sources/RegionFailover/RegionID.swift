@@ -19,7 +19,7 @@ public struct RegionID: Sendable, Hashable {
     /// - Throws: ``FailoverError/Code-swift.struct/invalidConfiguration`` with the field `region`, if the name is
     ///   invalid.
     public init(_ name: String) throws(FailoverError) {
-        guard Self.isName(name.utf8) else {
+        guard Self.isValidName(name.utf8) else {
             let shown = String(decoding: name.utf8.prefix(Self.lengthMax + 1), as: UTF8.self)
             throw .invalidConfiguration(field: "region", "'\(shown)' is not the name of a region. \(Self.syntax)")
         }
@@ -30,13 +30,13 @@ public struct RegionID: Sendable, Hashable {
     ///
     /// - Parameter utf8: 1 to ``lengthMax`` bytes out of `A-Z a-z 0-9 . _ -`; for anything else the result is nil.
     @inlinable public init?(utf8: some Collection<UInt8>) {
-        guard Self.isName(utf8) else { return nil }
+        guard Self.isValidName(utf8) else { return nil }
         self.rawValue = String(decoding: utf8, as: UTF8.self)
     }
 
     private static let syntax = "A name has 1 to \(lengthMax) characters out of A-Z a-z 0-9 . _ - only."
 
-    @inlinable static func isName(_ bytes: some Collection<UInt8>) -> Bool {
+    @inlinable static func isValidName(_ bytes: some Collection<UInt8>) -> Bool {
         (1...lengthMax).contains(bytes.count) && bytes.allSatisfy(isNameByte)
     }
 
@@ -67,7 +67,7 @@ extension RegionID: ExpressibleByStringLiteral {
     ///
     /// - Parameter value: 1 to ``lengthMax`` bytes out of `A-Z a-z 0-9 . _ -`.
     public init(stringLiteral value: String) {
-        precondition(Self.isName(value.utf8), "'\(value)' is not the name of a region. \(Self.syntax)")
+        precondition(Self.isValidName(value.utf8), "'\(value)' is not the name of a region. \(Self.syntax)")
         self.rawValue = value
     }
 }
