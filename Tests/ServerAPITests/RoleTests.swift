@@ -52,7 +52,7 @@ import TextFormats
         let tokens = try #require(
             Tokens.parse(TextFile("read \(first)\noperate \(first) name=on-call # pager\n")).tokens
         )
-        guard case .token(.operate, "on-call") = tokens.access("bearer \(first)") else {
+        guard case .token(.operate, "on-call") = tokens.authenticate("bearer \(first)") else {
             Issue.record("The token has the wrong role or name.")
             return
         }

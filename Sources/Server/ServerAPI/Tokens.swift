@@ -56,7 +56,7 @@ package struct Tokens: Sendable {
     /// Authenticates an `Authorization` header; a token that is listed twice gets the higher of its roles.
     ///
     /// Tokens are compared in constant time, so the timing does not reveal how many characters match.
-    package func access(_ authorization: String?) -> APIRequest.Access {
+    package func authenticate(_ authorization: String?) -> APIRequest.Access {
         let words = (authorization ?? "").split(separator: " ")
         guard words.count == 2, words[0].lowercased() == "bearer" else { return .missingToken }
         var found: Entry?

@@ -96,7 +96,7 @@ final class Credentials: Sendable {
         var content = Content(files: files, dates: files.dates)
         (content.tokens, content.tokensProblem) = Self.readTokens(tokensPath)
         if let problem = content.tokensProblem { throw Fault(problem) }
-        _ = try content.files.client()
+        _ = try content.files.clientContext()
         if let host { (content.server, content.peerProblem) = try files.verifiedServer(as: host, hasPeers: hasPeers) }
         self.content = Lock(content)
     }
@@ -126,7 +126,7 @@ final class Credentials: Sendable {
     }
 
     /// The TLS settings for requests to a replica.
-    func client() throws(Fault) -> NIOSSLContext { try content.withLock { $0.files }.client() }
+    func clientContext() throws(Fault) -> NIOSSLContext { try content.withLock { $0.files }.clientContext() }
 
     // MARK: Reloading
 
@@ -134,7 +134,7 @@ final class Credentials: Sendable {
     ///
     /// Tokens are reloaded independently of certificates, so that an invalid certificate cannot keep a revoked token in
     /// use. Certificates that were refused are tried again, because one that is not valid yet becomes so by itself.
-    func follow(_ logger: Logger) async throws {
+    func watchFiles(_ logger: Logger) async throws {
         guard !paths.all.isEmpty || tokensPath != nil else { return }
         var seen = (files: content.withLock { $0.files }, tokens: tokensPath.flatMap { try? TextFile.bytes(at: $0) })
         while true {
@@ -160,7 +160,7 @@ final class Credentials: Sendable {
 
     private func reload(_ files: TLSFiles) {
         do throws(Fault) {
-            _ = try files.client()
+            _ = try files.clientContext()
             let (server, problem) = try files.verifiedServer(as: host ?? "", hasPeers: hasPeers)
             let new = files.dates
             for isLeaf in [true, false] where dateProblem(dates, ofLeafOnly: isLeaf) == nil {

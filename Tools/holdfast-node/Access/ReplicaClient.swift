@@ -45,12 +45,12 @@ struct ReplicaClient: Sendable {
         return try response.get()
     }
 
-    /// Streams the response body to `take`, and returns the status code.
-    func get(_ url: URL, lookupMilliseconds: Int64 = 10_000, _ take: (ByteBuffer) throws -> Void)
+    /// Streams the response body to `onChunk`, and returns the status code.
+    func get(_ url: URL, lookupMilliseconds: Int64 = 10_000, _ onChunk: (ByteBuffer) throws -> Void)
         async throws(Failure) -> Int
     {
         do {
-            // `take` may block while it writes the body to a file, so run on the global executor instead of the
+            // `onChunk` may block while it writes the body to a file, so run on the global executor instead of the
             // caller's event loop.
             return try await withTaskExecutorPreference(globalConcurrentExecutor) {
                 try await connect(url, lookupMilliseconds).executeThenClose { inbound, outbound in
@@ -62,7 +62,7 @@ struct ReplicaClient: Sendable {
                     for try await part in inbound {
                         switch part {
                         case .head(let head): status = Int(head.status.code)
-                        case .body(let part): try take(part)
+                        case .body(let part): try onChunk(part)
                         case .end: return status
                         }
                     }
@@ -180,7 +180,7 @@ struct ReplicaClient: Sendable {
 extension ReplicaClient {
     /// Creates a client for the API of other nodes; `token` is sent if the credentials have none.
     init(credentials: Credentials, token: String? = nil, on loop: any EventLoop) {
-        self.init(loop: loop, tls: { try credentials.client() }, token: { credentials.tokens?.own ?? token })
+        self.init(loop: loop, tls: { try credentials.clientContext() }, token: { credentials.tokens?.own ?? token })
     }
 }
 

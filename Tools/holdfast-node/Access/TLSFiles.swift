@@ -51,7 +51,9 @@ struct TLSFiles: Sendable, Equatable {
     }
 
     /// Builds the client-side TLS context with which this process sends requests to a replica.
-    func client(verifying verification: CertificateVerification = .fullVerification) throws(Fault) -> NIOSSLContext {
+    func clientContext(verifying verification: CertificateVerification = .fullVerification) throws(Fault)
+        -> NIOSSLContext
+    {
         var configuration = TLSConfiguration.makeClientConfiguration()
         configuration.minimumTLSVersion = .tlsv12
         configuration.certificateVerification = verification
@@ -77,12 +79,12 @@ struct TLSFiles: Sendable, Equatable {
     /// - Throws: If the certificate is unusable, or `--http-authority` does not accept it.
     func verifiedServer(as host: String, hasPeers: Bool) throws(Fault) -> (NIOSSLContext?, problem: String?) {
         let clients = try certificates(.clients)
-        guard let open = try server(clients: nil), let server = try server(clients: clients) else {
+        guard let open = try serverContext(clients: nil), let server = try serverContext(clients: clients) else {
             guard clients == nil else { throw Fault("--http-clients needs --http-certificate and --http-key.") }
             return (nil, nil)
         }
         let name = "the certificate '\(paths.all[.certificate] ?? "")'"
-        if let error = Self.handshake(try client(verifying: .none), open, host) {
+        if let error = Self.handshake(try clientContext(verifying: .none), open, host) {
             throw Fault(
                 """
                 The node cannot use \(name). Its key must be RSA, or ECDSA with P-256 or P-384; Ed25519 and P-521 \
@@ -93,7 +95,7 @@ struct TLSFiles: Sendable, Equatable {
         let authority = paths.all[.authority]
         guard hasPeers || authority != nil else { return (server, nil) }
         let problem: String?
-        if Self.handshake(try client(verifying: .noHostnameVerification), open, host) != nil {
+        if Self.handshake(try clientContext(verifying: .noHostnameVerification), open, host) != nil {
             guard let authority else {
                 return (
                     server,
@@ -111,9 +113,9 @@ struct TLSFiles: Sendable, Equatable {
             )
         } else if !hasPeers {
             problem = nil
-        } else if Self.handshake(try client(), open, host) != nil {
+        } else if Self.handshake(try clientContext(), open, host) != nil {
             problem = "\(name) is not valid for the host '\(host)'. Add that name to it, or change --advertise"
-        } else if Self.handshake(try client(), server, host) != nil {
+        } else if Self.handshake(try clientContext(), server, host) != nil {
             problem =
                 """
                 --http-clients does not accept \(name) as a client certificate. It must be signed by that \
@@ -129,7 +131,7 @@ struct TLSFiles: Sendable, Equatable {
         "Other replicas that use the same TLS files cannot fetch snapshots from this one: \(reason)."
     }
 
-    private func server(clients: [NIOSSLCertificate]?) throws(Fault) -> NIOSSLContext? {
+    private func serverContext(clients: [NIOSSLCertificate]?) throws(Fault) -> NIOSSLContext? {
         guard let (chain, key) = try identity() else { return nil }
         var configuration = TLSConfiguration.makeServerConfiguration(certificateChain: chain, privateKey: key)
         configuration.minimumTLSVersion = .tlsv12

@@ -34,7 +34,7 @@ final class ConfigurationFile: Sendable {
     func requestReload() { state.withLock { $0.isReloadRequested = true } }
 
     /// Polls the file and applies each valid change, until the task is cancelled.
-    func follow(_ logger: Logger) async throws {
+    func watchFile(_ logger: Logger) async throws {
         guard let reader else { return }
         // Reading and parsing block, and the cooperative pool of a small container has only one thread.
         let queue = DispatchQueue(label: "holdfast.configuration")

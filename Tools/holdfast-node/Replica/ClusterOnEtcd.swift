@@ -32,7 +32,7 @@ struct ClusterOnEtcd: Cluster {
     func monitorLog() async {
         await withDiscardingTaskGroup { group in
             group.addTask { await log.monitorMembers() }
-            for (endpoint, _) in log.memberHealth { group.addTask { await metrics.follow(endpoint) } }
+            for (endpoint, _) in log.memberHealth { group.addTask { await metrics.scrapeUntilCancelled(endpoint) } }
         }
     }
 

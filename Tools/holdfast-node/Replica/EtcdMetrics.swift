@@ -34,14 +34,14 @@ final class EtcdMetrics: Sendable {
         )
         own.settings = .init(prefix: "--")
         let files = TLSFiles.Paths(own)
-        client = ReplicaClient(loop: loop, tls: { try TLSFiles(reading: files).client() }, token: { nil })
+        client = ReplicaClient(loop: loop, tls: { try TLSFiles(reading: files).clientContext() }, token: { nil })
     }
 
     /// The last measurement of the member at `endpoint`, which is empty if its metrics could not be read.
     subscript(endpoint: String) -> Measurement { measurements.withLock { $0[endpoint] } ?? Measurement() }
 
     /// Measures the member at `endpoint` regularly, until the task is cancelled.
-    func follow(_ endpoint: String) async {
+    func scrapeUntilCancelled(_ endpoint: String) async {
         guard let url = URL(string: "\(scheme)://\(endpoint)/metrics") else { return }
         var totals: [(seconds: Double, count: Double)] = []
         repeat {

@@ -22,12 +22,12 @@ struct NodeName: Sendable {
     /// Holds the name, and keeps its record up to date, until the task is cancelled.
     ///
     /// - Throws: ``HoldfastError`` with `inUse` if another process has it.
-    func keep() async throws {
+    func keepAlive() async throws {
         var isKept = false
         while !Task.isCancelled {
             do throws(HoldfastError) {
                 let present = try await log.node(name)
-                if let present, present.refused == process { throw taken(by: present) }
+                if let present, present.refused == process { throw nameInUseError(by: present) }
                 let digests = receivers.digests
                 if let present, present.process == process {
                     isKept = true
@@ -47,7 +47,7 @@ struct NodeName: Sendable {
         }
     }
 
-    private func taken(by other: NodeRecord) -> HoldfastError {
+    private func nameInUseError(by other: NodeRecord) -> HoldfastError {
         HoldfastError(
             code: .inUse,
             message:

@@ -93,7 +93,7 @@ extension NodeProcess {
             group.addTask { try await replica.run() }
             group.addTask { try await serve(ReplicaBackend(controller, cluster)) }
             group.addTask { await controller.listen() }
-            group.addTask { try await ownName.keep() }
+            group.addTask { try await ownName.keepAlive() }
             for try await _ in group {}
         }
     }

@@ -40,28 +40,29 @@ final class BodyMemory: Sendable {
         drains = AsyncSemaphore(runningDrainsMax)
     }
 
-    private func room(beside used: Usage) -> Int {
+    private func availableBytes(beside used: Usage) -> Int {
         max(0, limits.bodyBytes - used.requests - used.writes - min(used.responses, limits.bodyBytes / 2))
     }
 
     // MARK: Requests
 
     /// Reserves memory for a chunk of a body; throws ``BadRequest`` if that would exceed the limit.
-    func take(_ count: Int) throws(BadRequest) {
+    func reserve(requestBytes count: Int) throws(BadRequest) {
         let hasRoom = used.withLock { used in
-            guard count <= room(beside: used) else { return false }
+            guard count <= availableBytes(beside: used) else { return false }
             used.requests += count
             return true
         }
         guard hasRoom else { throw limits.manyBodies }
     }
 
-    /// Releases the memory that was reserved for a body.
-    func free(_ count: Int) { used.withLock { $0.requests -= count } }
+    func release(requestBytes count: Int) { used.withLock { $0.requests -= count } }
 
     /// Runs `handler` within the limit, and reserves the memory of its response.
     func execute(_ request: APIRequest, isCompressed: Bool, with handler: APIServer.Handler) async -> Held {
-        guard request.removesWhatItReturns else { return hold(await run(request, isCompressed, handler), to: request) }
+        guard request.removesWhatItReturns else {
+            return reserveResponse(await run(request, isCompressed, handler), to: request)
+        }
         let mustWait = used.withLock { used in
             used.drains += 1
             return used.drains > runningDrainsMax
@@ -74,7 +75,7 @@ final class BodyMemory: Sendable {
         // The response cannot be refused once the entries have been removed, so its room is reserved beforehand.
         guard reserve(responseBytes: Self.drainBytes) else { return (limits.manyResponses.response, 0) }
         defer { release(responseBytes: Self.drainBytes) }
-        return hold(await run(request, isCompressed, handler), to: request)
+        return reserveResponse(await run(request, isCompressed, handler), to: request)
     }
 
     private func run(_ request: APIRequest, _ isCompressed: Bool, _ handler: APIServer.Handler) async -> APIResponse {
@@ -84,14 +85,14 @@ final class BodyMemory: Sendable {
             let plain = decompression.withLock { _ in Result { () throws(BadRequest) in try decompress(request.body) } }
             do throws(BadRequest) { request.body = try plain.get() } catch { return error.response }
         }
-        defer { if isCompressed { free(request.body.count) } }
+        defer { if isCompressed { release(requestBytes: request.body.count) } }
         let own = Lock(0)
         defer { used.withLock { used in used.writes -= own.withLock { $0 } } }
         request.reserveWrites = { [self] (count) throws(BadRequest) in
             let hasRoom = used.withLock { used in
                 let (before, bytes) = (own.withLock { $0 }, count * Self.bytesPerWrite)
                 // One request always runs, so that every body within the limit can be accepted.
-                guard bytes - before <= room(beside: used) || used.writes == before else { return false }
+                guard bytes - before <= availableBytes(beside: used) || used.writes == before else { return false }
                 used.writes += bytes - before
                 own.withLock { $0 = bytes }
                 return true
@@ -102,7 +103,7 @@ final class BodyMemory: Sendable {
     }
 
     private func decompress(_ body: [UInt8]) throws(BadRequest) -> [UInt8] {
-        let room = used.withLock { self.room(beside: $0) }
+        let room = used.withLock { self.availableBytes(beside: $0) }
         let plain: [UInt8]
         do throws(ContentCoding.Fault) {
             plain = try ContentCoding.decode(body, bytesMax: min(room, APIRequest.bodyBytesMax))
@@ -112,14 +113,14 @@ final class BodyMemory: Sendable {
             case .malformed(let reason): throw BadRequest("The body is not valid zstd: \(reason). Nothing was changed.")
             }
         }
-        try take(plain.count)
+        try reserve(requestBytes: plain.count)
         return plain
     }
 
     // MARK: Responses
 
     /// Reserves memory for a response, and returns it with that size; if there is no room, returns a refusal instead.
-    private func hold(_ response: APIResponse, to request: APIRequest) -> Held {
+    private func reserveResponse(_ response: APIResponse, to request: APIRequest) -> Held {
         guard case .bytes(let body) = response.body, body.count > Self.smallResponseBytesMax else {
             return (response, 0)
         }
@@ -130,7 +131,7 @@ final class BodyMemory: Sendable {
     /// Reserves memory for a response if there is room; there always is for one, so that any value can be read.
     private func reserve(responseBytes count: Int, isForced: Bool = false) -> Bool {
         used.withLock { used in
-            let fits = count <= min(limits.bodyBytes / 2 - used.responses, room(beside: used))
+            let fits = count <= min(limits.bodyBytes / 2 - used.responses, availableBytes(beside: used))
             guard fits || isForced || used.responses == 0 else { return false }
             used.responses += count
             return true

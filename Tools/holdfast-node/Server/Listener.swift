@@ -63,7 +63,13 @@ final class Listener: ChannelDuplexHandler, @unchecked Sendable {
     func channelRead(context: ChannelHandlerContext, data: NIOAny) {
         let channel = Self.unwrapInboundIn(data)
         let isExcess = connections.count >= server.limits.connections
-        let connection = APIConnection(channel, server, bodies, executor(on: channel.eventLoop), isExcess: isExcess)
+        let connection = APIConnection(
+            channel: channel,
+            server: server,
+            bodies: bodies,
+            executor: executor(on: channel.eventLoop),
+            isExcess: isExcess
+        )
         let id = ObjectIdentifier(connection)
         connections[id] = connection
         connection.ended.hop(to: loop).whenComplete { _ in self.connections[id] = nil }

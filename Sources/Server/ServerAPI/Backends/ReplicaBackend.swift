@@ -94,6 +94,6 @@ package struct ReplicaBackend: Backend {
         return failure.map { $0.isEmpty ? nil : $0 } ?? logFailure
     }
 
-    /// Why a request to the log has just failed or timed out, as sentences.
+    /// The message for a failed request to the log: the known outage, or else that the log does not respond.
     var logFailure: String { cluster.outage?.advice ?? LogServer.silence }
 }

@@ -52,7 +52,7 @@ package final class Deliveries: Sendable {
     package init(_ receivers: Receivers, _ logger: Logger) { (self.receivers, self.logger) = (receivers, logger) }
 
     /// Wraps `target` so that the result of each send is recorded in this object.
-    func watching(_ target: any NegotiatingTarget, _ store: ReplayStore) -> any ReplayTarget {
+    func recordingResults(of target: any NegotiatingTarget, _ store: ReplayStore) -> any ReplayTarget {
         WatchedTarget(target: target, deliveries: self, store: store)
     }
 
@@ -91,15 +91,15 @@ package final class Deliveries: Sendable {
             return value
         } catch {
             let milliseconds = System.elapsedMilliseconds - begun
-            if let (reason, text) = await judge(error, after: milliseconds, batch, store) {
-                note(reason, text, batch)
+            if let (reason, text) = await classify(error, after: milliseconds, batch, store) {
+                recordFailure(reason, text, batch)
             }
             throw error
         }
     }
 
     /// Classifies a send error; returns nil if the replay cancelled the send or is only renegotiating the protocol.
-    private func judge(
+    private func classify(
         _ error: any Error,
         after milliseconds: Int64,
         _ batch: ReplayBatch,
@@ -118,7 +118,7 @@ package final class Deliveries: Sendable {
         }
     }
 
-    private func note(_ reason: Reason, _ text: String, _ batch: ReplayBatch) {
+    private func recordFailure(_ reason: Reason, _ text: String, _ batch: ReplayBatch) {
         let failure = Failure(
             reason: reason,
             text: text,
@@ -171,7 +171,9 @@ package final class Deliveries: Sendable {
     /// Returns the last failure and the failure counts of each region that has a receiver.
     ///
     /// A failure is reported until the failed batch's first write leaves the queue, for example as a dead letter.
-    func all(_ queues: [QueueStatistics]) -> [(region: RegionID, failure: Failure?, failed: [Reason: UInt64])] {
+    func failuresByRegion(_ queues: [QueueStatistics]) -> [(
+        region: RegionID, failure: Failure?, failed: [Reason: UInt64]
+    )] {
         let heads = Dictionary(queues.map { ($0.region, $0.headPosition) }) { first, _ in first }
         let names = receivers.current.keys.sorted()
         return regions.withLock { regions in
@@ -185,7 +187,7 @@ package final class Deliveries: Sendable {
 
     func json(_ queues: [QueueStatistics], registry: ConsumerRegistry?) -> JSON {
         .array(
-            all(queues).map { region, failure, failed in
+            failuresByRegion(queues).map { region, failure, failed in
                 let counts = Reason.allCases.map { ($0.rawValue, JSON.unsigned(failed[$0, default: 0])) }
                 let fields: JSONFields = [
                     "region": region, "failed": JSON.object(counts), "failure": failure?.json ?? JSON.null,

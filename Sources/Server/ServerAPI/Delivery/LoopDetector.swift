@@ -25,7 +25,7 @@ final class LoopDetector: Sendable {
     /// Runs `append`, which queues a request's writes for `regions`, and throws if they are in a loop.
     ///
     /// `path`: The request's `Holdfast-Via`; nil if it is not a delivery.
-    func guarding(
+    func withLoopCheck(
         _ path: DeliveryPath?,
         to regions: [RegionID],
         of backend: any Backend,
@@ -43,7 +43,8 @@ final class LoopDetector: Sendable {
         return receipts
     }
 
-    /// Throws if a move has taken any of the delivered `writes` that a queue has ignored as duplicates, or may be about to.
+    /// Throws if a move has taken any of the delivered `writes` that a queue has ignored as duplicates, or may be about
+    /// to.
     func checkNotMoved(_ writes: [OutstandingWrite], _ receipt: AppendReceipt, of backend: any Backend) async throws {
         guard !receipt.duplicates.isEmpty else { return }
         let (region, duplicates) = (receipt.region, receipt.duplicates.map { writes[$0].identity })
@@ -54,7 +55,7 @@ final class LoopDetector: Sendable {
                 || duplicates.contains { kept.departures[row.number]?.reason(of: $0) == .moved }
         }
         guard isMoved else { return }
-        throw Self.refusal(
+        throw Self.loopError(
             "This node's queue of '\(region)' has had these writes, and a move has taken them or is unfinished, so the "
                 + "sender may have the last copy. \(receipt.accepted) other writes of this request were queued here, "
                 + "and would be ignored if they came again. Deliver the rest elsewhere, or return them by a move with "
@@ -67,7 +68,7 @@ final class LoopDetector: Sendable {
     {
         let target = try backend.requireTarget()
         let path = sender.appending(region, of: target.store.storeID)
-        guard !path.hasLoop else { throw Self.refusal("The writes come from this node's own queue of '\(region)'") }
+        guard !path.hasLoop else { throw Self.loopError("The writes come from this node's own queue of '\(region)'") }
         guard let receiver = receivers.current[region], path.count <= Self.pathLengthMax else { return }
         if usesCache, checked.withLock({ $0[path] }) == receiver { return }
         let isLoop = await Self.leadsIntoLoop(receiver.sink(from: target, member: backend.name, path))
@@ -76,7 +77,7 @@ final class LoopDetector: Sendable {
             checked[path] = isLoop ? nil : receiver
         }
         if isLoop {
-            throw Self.refusal("This node forwards writes for '\(region)' to a queue that they have come from")
+            throw Self.loopError("This node forwards writes for '\(region)' to a queue that they have come from")
         }
     }
 
@@ -92,7 +93,7 @@ final class LoopDetector: Sendable {
         }
     }
 
-    private static func refusal(_ cause: String) -> BadRequest {
+    private static func loopError(_ cause: String) -> BadRequest {
         BadRequest("\(cause). The writes stay queued at the sender.", 508, DeliveryPath.loopCode)
     }
 }

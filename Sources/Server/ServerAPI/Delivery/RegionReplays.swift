@@ -32,12 +32,12 @@ package struct RegionReplays: Sendable {
     /// - Throws: The error that has ended a replay.
     package func run(in ownRegion: RegionID? = nil) async throws {
         try await withThrowingDiscardingTaskGroup { group in
-            if readmits { group.addTask { while await Self.pause() { await readmit() } } }
+            if readmits { group.addTask { while await Self.sleepUntilNextPoll() { await readmit() } } }
             var (started, reported): (Set<RegionID>, [String]) = ([], [])
             repeat {
                 let receivers = deliveries.receivers.current
                 for region in receivers.keys where started.insert(region).inserted {
-                    group.addTask { try await follow(region) }
+                    group.addTask { try await superviseReplay(region) }
                 }
                 // Do not warn if there are no receivers at all: the clients of such a node pull from the queues.
                 let unserved = target.regions.filter { receivers[$0] == nil && $0 != ownRegion }
@@ -52,7 +52,7 @@ package struct RegionReplays: Sendable {
                     )
                 }
                 reported = missing
-            } while await Self.pause()
+            } while await Self.sleepUntilNextPoll()
         }
     }
 
@@ -65,17 +65,19 @@ package struct RegionReplays: Sendable {
     }
 
     /// Delivers to the region's receiver, and restarts the replay whenever the receiver's configuration changes.
-    private func follow(_ region: RegionID) async throws {
+    private func superviseReplay(_ region: RegionID) async throws {
         repeat {
             guard shutdown.phase < .draining else { return }
             guard let receiver = deliveries.receivers.current[region], target.regions.contains(region) else { continue }
             try await withThrowingTaskGroup { group in
                 group.addTask { try await send(to: region, receiver) }
-                group.addTask { while deliveries.receivers.current[region] == receiver, await Self.pause() {} }
+                group.addTask {
+                    while deliveries.receivers.current[region] == receiver, await Self.sleepUntilNextPoll() {}
+                }
                 defer { group.cancelAll() }
                 try await group.next()
             }
-        } while await Self.pause()
+        } while await Self.sleepUntilNextPoll()
     }
 
     private func send(to region: RegionID, _ receiver: Receiver) async throws {
@@ -86,16 +88,16 @@ package struct RegionReplays: Sendable {
         )
         let service = ReplayService(
             target,
-            targets: [region: deliveries.watching(sink, target.store)],
+            targets: [region: deliveries.recordingResults(of: sink, target.store)],
             graceMilliseconds: Shutdown.graceMilliseconds
         )
         do {
             try await shutdown.delaying(stoppingAt: .draining, with: service.shutDown) { try await service.run() }
         } catch let error as HoldfastError where error.code == .unknownRegion {
-            // The region was removed from the deployment. `follow` restarts its replay if it is added again.
+            // The region was removed from the deployment. `superviseReplay` restarts its replay if it is added again.
         }
     }
 
     /// Sleeps until the next poll; returns false if the task is cancelled.
-    private static func pause() async -> Bool { (try? await Task.sleep(for: pollInterval)) != nil }
+    private static func sleepUntilNextPoll() async -> Bool { (try? await Task.sleep(for: pollInterval)) != nil }
 }

@@ -16,8 +16,7 @@ final class QueueHistory: Sendable {
     private static let (everySeconds, samplesMax) = (10, 360)
     private let samples = Lock<[Sample]>([])
 
-    /// Takes samples until the task is cancelled.
-    func follow(_ backend: any Backend, _ observer: StoreObserver) async throws {
+    func sampleUntilCancelled(_ backend: any Backend, _ observer: StoreObserver) async throws {
         while true {
             let queues = try? await observer.facts().view.queues
             // Take no samples while the replica catches up with the log: it then applies hours of writes in seconds,

@@ -16,7 +16,13 @@ enum StatusPage {
     ]
 
     private static func route(_ path: String, _ type: String, _ bytes: [UInt8]) -> Route {
-        .get(path, nil, "Returns a file of the status page.", nil, returns: .other(type: "text/\(type)")) { _, _ in
+        .get(
+            path,
+            role: nil,
+            summary: "Returns a file of the status page.",
+            parameters: nil,
+            returns: .other(type: "text/\(type)")
+        ) { _, _ in
             var response = APIResponse(type: "text/\(type); charset=utf-8", bytes)
             response.headers["Content-Security-Policy"] = policy
             response.headers["X-Content-Type-Options"] = "nosniff"

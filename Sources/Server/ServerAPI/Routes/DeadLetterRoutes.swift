@@ -8,9 +8,9 @@ extension Route {
     static let deadLetters: [Route] = [
         .get(
             "/dlq",
-            .read,
-            "Lists dead letters in order, up to about a megabyte.",
-            [
+            role: .read,
+            summary: "Lists dead letters in order, up to about a megabyte.",
+            parameters: [
                 .region, .from, .max,
                 Parameter(
                     "values",
@@ -27,9 +27,9 @@ extension Route {
         },
         .post(
             "/dlq/retry",
-            .operate,
-            "Requeues dead letters. Fails if the queue has writes to the same keys that are newer, or may be.",
-            [.region] + selection + [
+            role: .operate,
+            summary: "Requeues dead letters. Fails if the queue has writes to the same keys that are newer, or may be.",
+            parameters: [.region] + selection + [
                 Parameter("dropReplaced", .flag, "Discard the dead letters whose key certainly has a newer write."),
                 Parameter("force", .flag, "Retry dead letters even if their key has a newer write."), .epoch,
             ],
@@ -40,9 +40,9 @@ extension Route {
         ) { api, request in .json(try await DeadLetterRequest(api, request).retry()) },
         .post(
             "/dlq/drop",
-            .operate,
-            "Discards dead letters.",
-            [.region] + selection + [.epoch],
+            role: .operate,
+            summary: "Discards dead letters.",
+            parameters: [.region] + selection + [.epoch],
             returns: .json(["region": .region, "dropped": .count, "dead": .count])
         ) { api, request in .json(try await DeadLetterRequest(api, request).drop()) },
     ]

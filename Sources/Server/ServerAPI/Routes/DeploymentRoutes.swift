@@ -7,9 +7,9 @@ extension Route {
     static let deployment: [Route] = [
         .get(
             "/state",
-            .read,
-            "Shows the regions and their queues as of one commit.",
-            [.consistency],
+            role: .read,
+            summary: "Shows the regions and their queues as of one commit.",
+            parameters: [.consistency],
             returns: .json(
                 .lead + ["member": .text, "index": .count, "regions": .list(.queue), "configuration": .configuration]
             )
@@ -17,16 +17,20 @@ extension Route {
             let (machine, view) = try await api.backend.deployment(try request.query.consistency())
             return .json(try machine.json(view, member: api.backend.name))
         },
-        .get("/configuration", .read, "Shows the configuration.", [.consistency], returns: .json(.configuration)) {
-            api,
-            request in
+        .get(
+            "/configuration",
+            role: .read,
+            summary: "Shows the configuration.",
+            parameters: [.consistency],
+            returns: .json(.configuration)
+        ) { api, request in
             .json(try await api.backend.deployment(try request.query.consistency()).machine.configuration.json)
         },
         .post(
             "/configure",
-            .operate,
-            "Creates the deployment, or changes the settings that the body contains.",
-            [.epoch],
+            role: .operate,
+            summary: "Creates the deployment, or changes the settings that the body contains.",
+            parameters: [.epoch],
             body: .json([
                 "local?": .region, "regions?": .list(.region), "add?": .list(.region), "remove?": .list(.region),
                 "tiers?": .list(.list(.region)), "suspectAfterMs?": .integer, "historyCapacity?": .integer,
@@ -46,9 +50,10 @@ extension Route {
         },
         .get(
             "/history",
-            .read,
-            "Lists the recorded events, oldest first, with the caller and the reason of each failover and removal.",
-            [.consistency, .format],
+            role: .read,
+            summary:
+                "Lists the recorded events, oldest first, with the caller and the reason of each failover and removal.",
+            parameters: [.consistency, .format],
             returns: .list(
                 .event + [
                     "by?": .text, "reason?": .text, "entries?": .count, "first?": .count, "last?": .count,
@@ -61,16 +66,20 @@ extension Route {
             let events = try await store.read { (view) throws(HoldfastError) in try view.historyEntries().map(\.json) }
             return try .list(events, for: request.query)
         },
-        .post("/heartbeat", .write, "Reports that a region is alive.", [.region, .epoch], returns: .json(.events)) {
-            api,
-            request in
+        .post(
+            "/heartbeat",
+            role: .write,
+            summary: "Reports that a region is alive.",
+            parameters: [.region, .epoch],
+            returns: .json(.events)
+        ) { api, request in
             api.response(try await api.perform(.heartbeat(try request.query.region()), request).events)
         },
         .post(
             "/readmit",
-            .operate,
-            "Makes a demoted primary a secondary again, so that it can be promoted.",
-            [
+            role: .operate,
+            summary: "Makes a demoted primary a secondary again, so that it can be promoted.",
+            parameters: [
                 .region,
                 Parameter("maximumPending", .count, "The maximum number of writes that may still be queued for it."),
                 Parameter("force", .flag, "Readmit the region even if it is missing writes."), .epoch,
@@ -88,9 +97,9 @@ extension Route {
         },
         .post(
             "/clear-resync",
-            .operate,
-            "Records that a region has received its missing writes by other means.",
-            [.region, .epoch],
+            role: .operate,
+            summary: "Records that a region has received its missing writes by other means.",
+            parameters: [.region, .epoch],
             returns: .json(.events)
         ) { api, request in
             api.response(try await api.perform(.clearResync(try request.query.region()), request).events)

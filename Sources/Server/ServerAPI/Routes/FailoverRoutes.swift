@@ -8,16 +8,16 @@ extension Route {
     static let failover: [Route] = [
         .get(
             "/plan",
-            .read,
-            "Shows which region a failover would promote, and which writes each region is missing.",
-            [.consistency],
+            role: .read,
+            summary: "Shows which region a failover would promote, and which writes each region is missing.",
+            parameters: [.consistency],
             returns: .json(.lead + ["next?": .text])
         ) { api, request in .json(try await api.planWithCommand(try request.query.consistency())) },
         .post(
             "/fail",
-            .operate,
-            "Declares the acting primary failed, and promotes another region.",
-            [
+            role: .operate,
+            summary: "Declares the acting primary failed, and promotes another region.",
+            parameters: [
                 .region, Parameter("to", .region, "The region to promote instead of the planned successor."),
                 Parameter(
                     "force",
@@ -37,9 +37,9 @@ extension Route {
         ) { api, request in try await api.fail(request) },
         .post(
             "/switchover",
-            .operate,
-            "Makes a region the primary in a planned switchover, without losing a write.",
-            [
+            role: .operate,
+            summary: "Makes a region the primary in a planned switchover, without losing a write.",
+            parameters: [
                 .region, .epoch,
                 Parameter(
                     "withinMs",
@@ -57,9 +57,9 @@ extension Route {
         },
         .get(
             "/lead",
-            .read,
-            "Shows the acting primary, and any pending failover or switchover.",
-            [
+            role: .read,
+            summary: "Shows the acting primary, and any pending failover or switchover.",
+            parameters: [
                 Parameter("after", .count, "Long poll: wait up to 50 seconds for an epoch above this one."),
                 .consistency,
             ],
@@ -73,9 +73,9 @@ extension Route {
         ) { api, request in .json(try await api.lead(request)) },
         .post(
             "/lead",
-            .write,
-            "Requests a lease for a region.",
-            [
+            role: .write,
+            summary: "Requests a lease for a region.",
+            parameters: [
                 .region, Parameter("process", .count, "A random number that identifies the process."),
                 Parameter(
                     "drained",

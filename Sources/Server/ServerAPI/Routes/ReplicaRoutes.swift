@@ -7,9 +7,9 @@ extension Route {
     static let replicas: [Route] = [
         .get(
             "/digest",
-            .read,
-            "Shows the digest of a replica's state.",
-            [
+            role: .read,
+            summary: "Shows the digest of a replica's state.",
+            parameters: [
                 Parameter(
                     "index",
                     .count,
@@ -25,34 +25,40 @@ extension Route {
         },
         .post(
             "/check-digest",
-            .operate,
-            "Makes every replica store its digest at one index.",
-            [.epoch],
+            role: .operate,
+            summary: "Makes every replica store its digest at one index.",
+            parameters: [.epoch],
             returns: .json(digest)
-        ) {
-            api,
-            request in
+        ) { api, request in
             let backend = try await api.replica(for: request)
             return try await backend.digest(at: try await backend.controller.checkDigest())
         },
-        .post("/raise-version", .operate, "Completes an upgrade of all replicas.", [.epoch], returns: .empty) {
-            api,
-            request in
+        .post(
+            "/raise-version",
+            role: .operate,
+            summary: "Completes an upgrade of all replicas.",
+            parameters: [.epoch],
+            returns: .empty
+        ) { api, request in
             try await api.replica(for: request).controller.raiseVersion()
             return APIResponse(status: 204)
         },
-        .post("/snapshot", .operate, "Publishes a snapshot of this replica.", [.epoch], returns: .empty) {
-            api,
-            request in
+        .post(
+            "/snapshot",
+            role: .operate,
+            summary: "Publishes a snapshot of this replica.",
+            parameters: [.epoch],
+            returns: .empty
+        ) { api, request in
             let backend = try await api.replica(for: request)
             try await backend.cluster.publishSnapshot(of: backend.replica)
             return APIResponse(status: 204)
         },
         .get(
             "/snapshots/{name}",
-            .read,
-            "Downloads a snapshot.",
-            nil,
+            role: .read,
+            summary: "Downloads a snapshot.",
+            parameters: nil,
             returns: .other(type: "application/octet-stream")
         ) { api, request in
             let name = String(request.path.dropFirst("/snapshots/".count))

@@ -7,29 +7,30 @@ extension Route {
     static let probes: [Route] = [
         .get(
             "/live",
-            nil,
-            "Liveness check. Restart the process if it fails.",
-            nil,
+            role: nil,
+            summary: "Liveness check. Restart the process if it fails.",
+            parameters: nil,
             returns: .json(["live": .flag, "member": .text, "message?": .text])
         ) {
             api,
-            _ in await api.live()
+            _ in await api.liveness()
         },
         .get(
             "/ready",
-            nil,
-            "Readiness check: whether clients should use this node. With for=append, whether it accepts appends.",
-            nil,
+            role: nil,
+            summary:
+                "Readiness check: whether clients should use this node. With for=append, whether it accepts appends.",
+            parameters: nil,
             returns: .json([
                 "ready": .flag, "member": .text, "appliedIndex": .count, "lastIndex?": .count, "reason?": .text,
                 "message?": .text,
             ])
-        ) { api, request in await api.ready(forAppends: request.query["for"] == "append") },
+        ) { api, request in await api.readiness(forAppends: request.query["for"] == "append") },
         .get(
             "/health",
-            nil,
-            "Health check, which fails if the store has stopped or the replica is waiting for a snapshot.",
-            nil,
+            role: nil,
+            summary: "Health check, which fails if the store has stopped or the replica is waiting for a snapshot.",
+            parameters: nil,
             returns: .other(type: "text/plain")
         ) {
             api,
@@ -40,14 +41,20 @@ extension Route {
     /// The routes for operators and monitoring.
     static let status: [Route] =
         probes + [
-            .get("/status", .read, "Shows all replicas and regions.", [], returns: .json(statusSchema)) { api, _ in
+            .get(
+                "/status",
+                role: .read,
+                summary: "Shows all replicas and regions.",
+                parameters: [],
+                returns: .json(statusSchema)
+            ) { api, _ in
                 .json(try await api.status().json)
             },
             .get(
                 "/overview",
-                .read,
-                "Shows the status with its problems, and the last hour of each queue.",
-                [],
+                role: .read,
+                summary: "Shows the status with its problems, and the last hour of each queue.",
+                parameters: [],
                 returns: .json([
                     "status": statusSchema,
                     "problems": .list(["problem": .text, "next": .text, "isCommand": .flag, "kind": .text]),
@@ -56,26 +63,28 @@ extension Route {
             ) { api, _ in .json(try await api.overview()) },
             .get(
                 "/deliveries",
-                .read,
-                "Shows this node's delivery failures for each region.",
-                [],
+                role: .read,
+                summary: "Shows this node's delivery failures for each region.",
+                parameters: [],
                 returns: .json(.list(delivery))
-            ) {
-                api,
-                _ in
+            ) { api, _ in
                 let queues = api.backend.isSending ? try await api.backend.view(.local).queues : []
                 return .json(api.deliveries.json(queues, registry: api.backend.target?.consumers))
             },
-            .get("/metrics", .read, "Returns the metrics for Prometheus.", nil, returns: .other(type: "text/plain")) {
-                api,
-                request in
+            .get(
+                "/metrics",
+                role: .read,
+                summary: "Returns the metrics for Prometheus.",
+                parameters: nil,
+                returns: .other(type: "text/plain")
+            ) { api, request in
                 .text(try await api.metrics(namesRows: !request.access.isProbePort))
             },
             .get(
                 "/openapi.json",
-                .read,
-                "Returns this OpenAPI document.",
-                nil,
+                role: .read,
+                summary: "Returns this OpenAPI document.",
+                parameters: nil,
                 returns: .json(["openapi": .text, "paths": [:]])
             ) { api, _ in
                 .json(OpenAPI.document(version: api.server().version))

@@ -7,25 +7,31 @@ internal import TextFormats
 extension Route {
     /// The routes for Holdfast's own clients: `HTTPLink`, and `holdfast` when it is given a URL.
     static let tool: [Route] = [
-        .post("/link", .write, "Executes a message of an HTTPLink.", [], body: message, returns: message) {
-            api,
-            request in
+        .post(
+            "/link",
+            role: .write,
+            summary: "Executes a message of an HTTPLink.",
+            parameters: [],
+            body: message,
+            returns: message
+        ) { api, request in
             let response = try await api.execute(request) { await api.backend.target?.answer(linked: request.body) }
             return APIResponse(type: "text/plain", response ?? ControlMessage(.awaitsConfigure).linked)
         },
         .post(
             "/control",
-            .read,
-            "Executes a message of the control protocol. The required role depends on the kind of message.",
-            [],
+            role: .read,
+            summary: "Executes a message of the control protocol. The required role depends on the kind of message.",
+            parameters: [],
             body: message,
             returns: message
         ) { api, request in APIResponse(type: "text/plain", try await api.control(request).linked) },
         .post(
             "/read",
-            .read,
-            "Returns rows of the store as of one commit, in their stored form, except for unchanged cached ones.",
-            [],
+            role: .read,
+            summary:
+                "Returns rows of the store as of one commit, in their stored form, except for unchanged cached ones.",
+            parameters: [],
             body: .json(["ranges": .list(range), "space?": .flag, "cached?": .list(run)]),
             returns: .json([
                 "tables": [:], "parts": .list(["range": range, "rows": .list(.list(.text)), "last": .flag]),
@@ -48,9 +54,10 @@ extension Route {
         },
         .post(
             "/backup",
-            .operate,
-            "Returns the file data.mdb of a new backup, with every write that was acknowledged before the request.",
-            [],
+            role: .operate,
+            summary:
+                "Returns the file data.mdb of a new backup, with every write that was acknowledged before the request.",
+            parameters: [],
             returns: .other(type: "application/octet-stream")
         ) { api, _ in
             _ = try await api.backend.deployment(.linearizable)

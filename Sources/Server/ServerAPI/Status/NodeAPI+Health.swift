@@ -24,7 +24,7 @@ extension NodeAPI {
     func health() async -> APIResponse {
         let replica = backend.replicated?.replica
         let missing = replica?.missingSnapshot.map { "waits for a snapshot that is newer than index \($0)" }
-        let trouble = await observer.defect().map { "stopped: \($0)" } ?? missing
+        let trouble = await observer.storeFailure().map { "stopped: \($0)" } ?? missing
         // A failure to trim the log appears in the text but does not fail the check, because the replica still works.
         let trim = replica?.trimFailure.map { "; the log grows, since it cannot be trimmed: \($0)" } ?? ""
         return .text(
@@ -36,8 +36,8 @@ extension NodeAPI {
     /// The liveness check; if it fails, a supervisor should restart the process.
     ///
     /// A restart takes a new LOCK file, but does not bring back a data file that was moved or removed.
-    func live() async -> APIResponse {
-        let failure = await observer.defect().flatMap { $0.reason == .movedStore ? nil : $0 }
+    func liveness() async -> APIResponse {
+        let failure = await observer.storeFailure().flatMap { $0.reason == .movedStore ? nil : $0 }
         let members: JSONFields = ["live": failure == nil, "member": backend.name, "message": failure.map { "\($0)" }]
         return .json(members.json, failure == nil ? 200 : 503)
     }
@@ -46,8 +46,8 @@ extension NodeAPI {
     ///
     /// A trouble that all replicas share only appears in the body. Failing for it would empty the load balancer's pool,
     /// and so stop the heartbeats and the acknowledgements too. With `forAppends`, any obstacle to an append fails.
-    func ready(forAppends: Bool) async -> APIResponse {
-        async let refusal = observer.refusal()
+    func readiness(forAppends: Bool) async -> APIResponse {
+        async let refusal = observer.appendRejection()
         // The default check must respond within the second that HAProxy and Kubernetes allow.
         let log = await backend.replicated?.checkLog(within: forAppends ? 1000 : 500)
         let obstacles = obstacles(await refusal, log)

@@ -98,7 +98,7 @@ extension NodeAPI {
     }
 
     private func addProblems(_ view: ReplicaView, _ comparison: ComparisonReport?, to exposition: inout Exposition) {
-        let sends = deliveries.all(view.queues)
+        let sends = deliveries.failuresByRegion(view.queues)
         var samples: [([(String, String)], Exposition.Value)] = []
         for queue in view.queues {
             guard let status = try? view.machine?.status(of: queue.region) else { continue }
@@ -213,7 +213,7 @@ extension ClusterProgress {
 extension Deliveries {
     /// Adds the metrics of failed sends; `queues` are the queues that this process delivers.
     fileprivate func add(to exposition: inout Exposition, _ queues: [QueueStatistics]) {
-        let all = all(queues)
+        let all = failuresByRegion(queues)
         exposition.add(
             MetricName.failedSends.rawValue,
             .counter,

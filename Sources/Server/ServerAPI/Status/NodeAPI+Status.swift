@@ -21,7 +21,7 @@ extension NodeAPI {
         async throws -> JSON
     {
         let (replicated, server, view) = (backend.replicated, facts.server, facts.view)
-        let regions = try regions(facts, await sends(asksLeader ? progress : nil, view.queues))
+        let regions = try regions(facts, await deliveryResults(asksLeader ? progress : nil, view.queues))
         let refusal = facts.refusal.map { ["code": "\($0.code)", "message": $0.message] as JSONFields }
         let log = replicated.map { replicated -> JSONFields in
             let cluster = replicated.cluster
@@ -72,7 +72,7 @@ extension NodeAPI {
     }
 
     /// The delivery results by region, from the node that delivers; nil if that node cannot be reached.
-    private func sends(_ progress: ClusterProgress?, _ queues: [QueueStatistics]) async -> [String: JSON]? {
+    private func deliveryResults(_ progress: ClusterProgress?, _ queues: [QueueStatistics]) async -> [String: JSON]? {
         var response: JSON?
         if backend.isSending {
             response = deliveries.json(queues, registry: backend.target?.consumers)

@@ -44,11 +44,11 @@ extension ClusterStatus {
                 next: "\(etcdctl) endpoint status -w table"
             )
         }
-        return [log?.writeFailure.map(writes) ?? quota(members)].compactMap(\.self) + failing
-            + members.compactMap(slowDisk)
+        return [log?.writeFailure.map(logWriteProblem) ?? quotaProblem(members)].compactMap(\.self) + failing
+            + members.compactMap(slowDiskProblem)
     }
 
-    private func slowDisk(_ server: LogServer) -> Problem? {
+    private func slowDiskProblem(_ server: LogServer) -> Problem? {
         guard let sync = server.syncMs, sync >= Self.syncMillisecondsMax else { return nil }
         return Problem(
             .etcdMember,
@@ -60,7 +60,7 @@ extension ClusterStatus {
         )
     }
 
-    private func writes(_ failure: String) -> Problem {
+    private func logWriteProblem(_ failure: String) -> Problem {
         let text =
             "etcd is rejecting writes, so all changes fail, no queue shrinks, and no failover is possible. \(failure)"
         guard failure.contains("NOSPACE") else {
@@ -74,7 +74,7 @@ extension ClusterStatus {
         )
     }
 
-    private func quota(_ members: [LogServer]) -> Problem? {
+    private func quotaProblem(_ members: [LogServer]) -> Problem? {
         let fullest = members.max { $0.space?.quotaUse ?? 0 < $1.space?.quotaUse ?? 0 }
         guard let fullest, let space = fullest.space, space.quotaUse >= Self.quotaUseMax else { return nil }
         let text = """
@@ -101,7 +101,7 @@ extension ClusterStatus {
                 There is no leader, so no queue is delivered. If any replica is working, it becomes the leader within \
                 10 s.
                 """,
-            next: "holdfast-node status --node \(quoted(address))"
+            next: "holdfast-node status --node \(shellQuoted(address))"
         )
         return (leader == nil ? [noLeader] : []) + replicas.flatMap { problems(of: $0, address) }
     }
@@ -110,19 +110,20 @@ extension ClusterStatus {
         // The rest of a silent replica's report is out of date.
         guard replica.silentMs <= MemberTable.silentMillisecondsMax else {
             // No replica can report while etcd rejects writes, so only a failed request shows that one is down.
-            return log?.writeFailure == nil || replica.contact?.failure != nil ? [silent(replica)] : []
+            return log?.writeFailure == nil || replica.contact?.failure != nil ? [silenceProblem(replica)] : []
         }
         let name = "replica \(replica.member)"
         // The queried node reports its own disk from a newer measurement.
         let delay = replica.member == member ? nil : replica.diskDelay
         let problems = [
-            replica.disk?.problem(of: name), delay?.problem(of: name), snapshot(replica, address), clock(replica),
-            unreachable(replica), otherURLs(replica),
+            replica.disk?.problem(of: name), delay?.problem(of: name), snapshotProblem(replica, address),
+            clockProblem(replica),
+            unreachableProblem(replica), otherURLs(replica),
         ]
         return problems.compactMap(\.self)
     }
 
-    private func silent(_ replica: Replica) -> Problem {
+    private func silenceProblem(_ replica: Replica) -> Problem {
         let silence =
             replica.isObserved == false
             ? "The state of replica \(replica.member) is unknown: it has not reported since \(member) started, and its "
@@ -144,17 +145,17 @@ extension ClusterStatus {
         )
     }
 
-    private func snapshot(_ replica: Replica, _ address: String) -> Problem? {
+    private func snapshotProblem(_ replica: Replica, _ address: String) -> Problem? {
         guard replica.missingSnapshot != nil || replica.snapshotFailure != nil else { return nil }
         let cause = replica.snapshotFailure ?? "The leader will publish one."
         return Problem(
             .needsSnapshot,
             text: "Replica \(replica.member) is waiting for a snapshot. \(cause) To publish a new one now:",
-            next: "curl -d '' \(quoted(address + "/snapshot"))"
+            next: "curl -d '' \(shellQuoted(address + "/snapshot"))"
         )
     }
 
-    private func clock(_ replica: Replica) -> Problem? {
+    private func clockProblem(_ replica: Replica) -> Problem? {
         guard let error = replica.clockErrorMs, error.magnitude >= Self.clockErrorMilliseconds else { return nil }
         return Problem(
             .clock,
@@ -181,7 +182,7 @@ extension ClusterStatus {
         )
     }
 
-    private func unreachable(_ replica: Replica) -> Problem? {
+    private func unreachableProblem(_ replica: Replica) -> Problem? {
         guard let url = replica.address else { return nil }
         let effect = "A replica that has lost its disk could not fetch a snapshot from there."
         let advertise = "restart \(replica.member) with --advertise and an address that the other replicas can reach"

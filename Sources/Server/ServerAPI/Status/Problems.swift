@@ -42,7 +42,7 @@ extension ClusterStatus {
         var problems = logProblems + replicaProblems(address)
         // With write-ahead replication, the reset of the log finds the primary without an operator.
         if awaitsPrimary == true, regions.allSatisfy({ $0.database == nil }) {
-            let command = "curl -d '' \(quoted(address + "/clear-resync?region=REGION"))"
+            let command = "curl -d '' \(shellQuoted(address + "/clear-resync?region=REGION"))"
             problems.append(Problem(.awaitsPrimary, text: FailoverMachine.namingAdvice, advice: command))
         }
         if let use = totalLimitUse, use >= ProblemKind.limitUseMax {
@@ -51,7 +51,7 @@ extension ClusterStatus {
                 Problem(
                     .totalLimit,
                     text: text + " Beyond that, writes are refused or dropped.",
-                    next: "holdfast region limits \(quoted(address))"
+                    next: "holdfast region limits \(shellQuoted(address))"
                 )
             )
         }
@@ -60,7 +60,7 @@ extension ClusterStatus {
                 Problem(
                     .noDeployment,
                     text: "There is no deployment yet.",
-                    next: #"curl -d '{"local":"us","regions":["us","eu"]}' \#(quoted(address + "/configure"))"#
+                    next: #"curl -d '{"local":"us","regions":["us","eu"]}' \#(shellQuoted(address + "/configure"))"#
                 )
             )
         }
@@ -138,22 +138,32 @@ extension ClusterStatus {
         func ifFound(_ problem: RegionProblem, _ text: (Region, String) -> Problem?) -> Problem? {
             found.contains(problem) ? text(region, address) : nil
         }
-        let delivery = ifFound(.paused, paused) ?? ifFound(.noAddress, unaddressed) ?? ifFound(.sendsFail, failing)
+        let delivery =
+            ifFound(.paused, pauseProblem) ?? ifFound(.noAddress, noReceiverProblem)
+            ?? ifFound(.sendsFail, deliveryProblem)
         // Do not report a secondary as silent if its delivery failure is reported, which already explains the silence.
         // Likewise, the diagnosis of a region's database replaces the general advice to resynchronise.
-        let silence = region.region == actingPrimary || !found.contains(.sendsFail) ? ifFound(.silent, silent) : nil
-        let resync = database(region, address) ?? (awaitsPrimary == true ? nil : ifFound(.needsResync, resync))
+        let silence =
+            region.region == actingPrimary || !found.contains(.sendsFail) ? ifFound(.silent, silenceProblem) : nil
+        let resync =
+            databaseProblem(region, address) ?? (awaitsPrimary == true ? nil : ifFound(.needsResync, resyncProblem))
         let space = region.deadLetterSpace.map {
-            Problem(.deadLetterSpace, text: $0, next: "holdfast dlq list \(quoted(address)) --region \(region.region)")
+            Problem(
+                .deadLetterSpace,
+                text: $0,
+                next: "holdfast dlq list \(shellQuoted(address)) --region \(region.region)"
+            )
         }
         return [
-            silence, ifFound(.primaryBlocked, blocked), ifFound(.awaitsReadmission, readmission), delivery,
-            ifFound(.nearLimit, limit), ifFound(.deadLetters, dead), space, resync, rows(region, address),
+            silence, ifFound(.primaryBlocked, blockedProblem), ifFound(.awaitsReadmission, readmissionProblem),
+            delivery,
+            ifFound(.nearLimit, limitProblem), ifFound(.deadLetters, deadLetterProblem), space, resync,
+            rowProblem(region, address),
         ]
         .compactMap(\.self)
     }
 
-    private func silent(_ region: Region, _ address: String) -> Problem {
+    private func silenceProblem(_ region: Region, _ address: String) -> Problem {
         let query = "?region=\(region.region)"
         if region.region == actingPrimary {
             let silence = "The acting primary \(region.region) is \(region.state): no heartbeats arrive"
@@ -170,7 +180,7 @@ extension ClusterStatus {
                     \(silence), and automatic failover is off. If it is running, make it send POST \
                     /heartbeat\(query). If it is down, fail over to another region:
                     """,
-                next: "curl -d '' \(quoted(address + "/fail" + query + "&epoch=\(epoch ?? 0)"))"
+                next: "curl -d '' \(shellQuoted(address + "/fail" + query + "&epoch=\(epoch ?? 0)"))"
             )
         }
         return Problem(
@@ -184,7 +194,7 @@ extension ClusterStatus {
         )
     }
 
-    private func blocked(_ region: Region, _ address: String) -> Problem? {
+    private func blockedProblem(_ region: Region, _ address: String) -> Problem? {
         guard let age = region.delivery?.blockedMs else { return nil }
         return Problem(
             .primaryBlocked,
@@ -194,7 +204,7 @@ extension ClusterStatus {
         )
     }
 
-    private func readmission(_ region: Region, _ address: String) -> Problem? {
+    private func readmissionProblem(_ region: Region, _ address: String) -> Problem? {
         let query = "?region=\(region.region)"
         // Do not suggest readmission for a region that must be resynchronised first.
         guard !region.needsResync else { return nil }
@@ -212,20 +222,20 @@ extension ClusterStatus {
                 \(region.region) is responding again after a failover, and \(received). It cannot be promoted \
                 until you readmit it:
                 """,
-            next: "curl -d '' \(quoted(address + "/readmit" + query + pending))"
+            next: "curl -d '' \(shellQuoted(address + "/readmit" + query + pending))"
         )
     }
 
-    private func paused(_ region: Region, _ address: String) -> Problem {
+    private func pauseProblem(_ region: Region, _ address: String) -> Problem {
         let reason = region.pauseReason.isEmpty ? "no reason was given" : region.pauseReason
         return Problem(
             .paused,
             text: "The replay to \(region.region) is paused, and \(region.entries) writes wait: \(reason)",
-            next: "curl -d '' \(quoted(address + "/resume?region=\(region.region)"))"
+            next: "curl -d '' \(shellQuoted(address + "/resume?region=\(region.region)"))"
         )
     }
 
-    private func unaddressed(_ region: Region, _ address: String) -> Problem {
+    private func noReceiverProblem(_ region: Region, _ address: String) -> Problem {
         Problem(
             .noAddress,
             text:
@@ -237,7 +247,7 @@ extension ClusterStatus {
         )
     }
 
-    private func limit(_ region: Region, _ address: String) -> Problem {
+    private func limitProblem(_ region: Region, _ address: String) -> Problem {
         let percent = Int(min(region.limitUse ?? 0, 10) * 100)
         return Problem(
             .nearLimit,
@@ -246,11 +256,11 @@ extension ClusterStatus {
                 The queue of \(region.region) is at \(percent) % of its limit. Beyond that, writes are refused or \
                 dropped.
                 """,
-            next: "curl \(quoted(address + "/limits?region=\(region.region)"))"
+            next: "curl \(shellQuoted(address + "/limits?region=\(region.region)"))"
         )
     }
 
-    private func failing(_ region: Region, _ address: String) -> Problem? {
+    private func deliveryProblem(_ region: Region, _ address: String) -> Problem? {
         let query = "?region=\(region.region)"
         guard let failure = region.delivery?.failure else { return nil }
         guard failure.reason == "refused" else {
@@ -288,30 +298,30 @@ extension ClusterStatus {
                 \(region.region) refuses \(positionsText(failure))\(identity), with \(region.entries) writes \
                 queued: \(failure.message). Repair the receiver, or set the write aside as a dead letter:
                 """,
-            next: "curl -d \(settings) \(quoted(address + "/replay" + query))"
+            next: "curl -d \(settings) \(shellQuoted(address + "/replay" + query))"
         )
     }
 
-    private func dead(_ region: Region, _ address: String) -> Problem {
+    private func deadLetterProblem(_ region: Region, _ address: String) -> Problem {
         Problem(
             .deadLetters,
             text: region.dead == 1
                 ? "\(region.region) has 1 dead letter. It is not sent until you retry it."
                 : "\(region.region) has \(region.dead) dead letters. They are not sent until you retry them.",
-            next: "curl \(quoted(address + "/dlq?region=\(region.region)"))"
+            next: "curl \(shellQuoted(address + "/dlq?region=\(region.region)"))"
         )
     }
 
-    private func rows(_ region: Region, _ address: String) -> Problem? {
+    private func rowProblem(_ region: Region, _ address: String) -> Problem? {
         guard let difference = region.database?.rowDifference else { return nil }
         return Problem(
             .rowsDiffer,
             text: "The rows of \(region.region) \(printable(difference)). Replication continues.",
-            next: "holdfast replication status \(quoted(address))"
+            next: "holdfast replication status \(shellQuoted(address))"
         )
     }
 
-    private func database(_ region: Region, _ address: String) -> Problem? {
+    private func databaseProblem(_ region: Region, _ address: String) -> Problem? {
         if let database = region.database, let finding = database.finding {
             let effect =
                 database.isAwaited
@@ -320,19 +330,19 @@ extension ClusterStatus {
             return Problem(
                 .database,
                 text: "\(effect) Its database \(finding).",
-                next: "holdfast replication status \(quoted(address))"
+                next: "holdfast replication status \(shellQuoted(address))"
             )
         }
         return nil
     }
 
-    private func resync(_ region: Region, _ address: String) -> Problem {
+    private func resyncProblem(_ region: Region, _ address: String) -> Problem {
         Problem(
             .needsResync,
             text:
                 "Writes for \(region.region) are missing, so replay alone cannot bring it up to date. Copy the data "
                 + "by other means, then:",
-            next: "curl -d '' \(quoted(address + "/clear-resync?region=\(region.region)"))"
+            next: "curl -d '' \(shellQuoted(address + "/clear-resync?region=\(region.region)"))"
         )
     }
 }
@@ -396,5 +406,4 @@ extension ClusterStatus.Region {
     }
 }
 
-/// Quotes `text` as one word for a shell.
-func quoted(_ text: String) -> String { "'" + text.replacing("'", with: #"'\''"#) + "'" }
+func shellQuoted(_ text: String) -> String { "'" + text.replacing("'", with: #"'\''"#) + "'" }

@@ -25,7 +25,7 @@ final class ReplicaContacts: Sendable {
     var all: [String: Contact] { contacts.withLock { $0 } }
 
     /// Polls the other replicas until the task is cancelled.
-    func follow(_ backend: ReplicaBackend) async throws {
+    func pollUntilCancelled(_ backend: ReplicaBackend) async throws {
         while true {
             try await Task.sleep(for: .seconds(Self.intervalSeconds))
             guard let progress = await backend.progress(within: Self.timeoutMilliseconds) else { continue }

@@ -78,13 +78,13 @@ final class StoreObserver: Sendable {
     }
 
     /// Why the store takes no changes: it has stopped, or its files were removed, renamed or replaced.
-    func defect() async -> HoldfastError? {
+    func storeFailure() async -> HoldfastError? {
         if let failure = backend.failure { return failure }
         return await defects.value() ?? nil
     }
 
     /// Why the store would reject an ordinary append to any queue; nil if it would not.
-    func refusal() async -> HoldfastError? {
+    func appendRejection() async -> HoldfastError? {
         if let failure = backend.failure { return failure }
         return await refusals.value() ?? nil
     }
