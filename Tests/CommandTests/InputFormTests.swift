@@ -14,7 +14,7 @@ func readInput(_ input: [UInt8], pieces: Int = .max) throws -> (writes: [Outstan
     while true {
         let piece = Array(rest.prefix(pieces))
         rest = rest.dropFirst(piece.count)
-        try splitter.take(piece)
+        try splitter.feed(piece)
         while let object = splitter.next() {
             do throws(MalformedLine) {
                 writes.append(try OutstandingWrite(object, incarnation: nil, before: writes.last?.origin))
@@ -90,7 +90,7 @@ func readInput(_ input: [UInt8], pieces: Int = .max) throws -> (writes: [Outstan
     @Test("a write is returned as soon as its line is complete") func atOnce() throws {
         for object in Self.objects + [Self.spread(Self.objects[0])] {
             var splitter = ObjectSplitter(lengthMax: 1 << 20)
-            try splitter.take(Array((object + "\n").utf8))
+            try splitter.feed(Array((object + "\n").utf8))
             #expect(splitter.next().map { Array($0.text) } == Array(object.utf8))
         }
     }

@@ -61,7 +61,7 @@ import Testing
         let table = Table.seen(try store.row("eu").number)
         try store.change { transaction in
             let seen = try #require(try transaction.database(table.name, create: false))
-            try transaction.empty(seen)
+            try transaction.removeAll(in: seen)
         }
         let check = try store.run("check", "--level", "full", "--format", "json")
         #expect(check.output.contains("Region 'eu' has accepted 100 writes, but only 0 identities are recorded"))

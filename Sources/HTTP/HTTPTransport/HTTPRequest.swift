@@ -14,8 +14,8 @@ extension CurlRequest {
         _ url: URL,
         as text: String? = nil,
         type: String,
-        _ headers: [String: String],
-        _ tls: HTTPClientTLS,
+        headers: [String: String],
+        tls: HTTPClientTLS,
         body: [UInt8]?
     ) throws {
         if let fault = url.postFault { throw ReplayMisdirected("\(url.shown) cannot be posted to: \(fault).") }

@@ -137,7 +137,10 @@ public struct HTTPSink: ReplayTarget {
     ///   batch.
     public func send(_ batch: ReplayBatch) async throws {
         // This call sets no timeout, because `ReplayService` cancels a send that takes too long.
-        let response = try await answer(to: try request("POST", batch, body: batch.jsonLines(values: values)), batch)
+        let response = try await fetchResponse(
+            to: try request("POST", batch, body: batch.jsonLines(values: values)),
+            batch
+        )
         try checkStatus(response, batch)
     }
 
@@ -145,7 +148,7 @@ public struct HTTPSink: ReplayTarget {
     ///
     /// - Throws: The errors of ``send(_:)``.
     public func exchange(_ message: [UInt8], for batch: ReplayBatch?) async throws -> [UInt8] {
-        let response = try await answer(to: try request("POST", batch, type: "text/plain", body: message), batch)
+        let response = try await fetchResponse(to: try request("POST", batch, type: "text/plain", body: message), batch)
         try checkStatus(response, batch)
         return Array(response.text().utf8)
     }
@@ -211,7 +214,7 @@ public struct HTTPSink: ReplayTarget {
     }
 
     /// Whether the sink itself sets a header, and so ignores the value in ``headers``.
-    package func sets(_ header: String) -> Bool {
+    package func overridesHeader(_ header: String) -> Bool {
         switch header.lowercased() {
         case "content-length", "holdfast-attempt", "holdfast-probe", "holdfast-stream", "holdfast-after": true
         case "holdfast-epoch": epoch() != nil
@@ -229,7 +232,7 @@ public struct HTTPSink: ReplayTarget {
         body: [UInt8]?
     ) throws -> CurlRequest {
         var all: [String: String]
-        do throws(TextFile.Fault) { all = try readHeaders().filter { !sets($0.key) } } catch {
+        do throws(TextFile.Fault) { all = try readHeaders().filter { !overridesHeader($0.key) } } catch {
             throw RegionUnavailable(error)
         }
         for (name, value) in own { all[all.name(name)] = value }
@@ -237,10 +240,10 @@ public struct HTTPSink: ReplayTarget {
         if let epoch = epoch() { all["Holdfast-Epoch"] = "\(epoch)" }
         if let member { all["Holdfast-Member"] = member }
         if let path { all[DeliveryPath.header] = path.description }
-        return try CurlRequest(method, url, as: given?.text, type: type, all, tls, body: body)
+        return try CurlRequest(method, url, as: given?.text, type: type, headers: all, tls: tls, body: body)
     }
 
-    private func answer(to request: CurlRequest, _ batch: ReplayBatch?) async throws -> CurlResponse {
+    private func fetchResponse(to request: CurlRequest, _ batch: ReplayBatch?) async throws -> CurlResponse {
         do {
             return try await CurlClient.send(request)
         } catch {
@@ -291,7 +294,7 @@ public struct HTTPSink: ReplayTarget {
 
 extension HTTPSink: NegotiatingTarget {
     package func send(_ batch: ReplayBatch, _ options: SendOptions) async throws -> ReceiverFeatures {
-        let response = try await answer(to: try request(batch, options), batch)
+        let response = try await fetchResponse(to: try request(batch, options), batch)
         let features = ReceiverFeatures(headers: response.headers)
         let what = "\(shown) answered \(response.status)"
         switch response.status {

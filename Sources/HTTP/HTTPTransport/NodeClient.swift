@@ -112,8 +112,8 @@ package struct NodeClient: Sendable {
                 address.url,
                 as: address.text,
                 type: "text/plain",
-                headers,
-                tls,
+                headers: headers,
+                tls: tls,
                 body: body
             )
         } catch {

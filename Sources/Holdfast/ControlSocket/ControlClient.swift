@@ -119,7 +119,7 @@ package final class ControlClient: Sendable {
     }
 
     /// Shuts down the connection, which unblocks a call that is waiting on another thread.
-    package func shutDown() { socket.end() }
+    package func shutDown() { socket.shutDown() }
 
     /// Sends a request and reads the response; nil if the request was sent in full but no full response arrived.
     private static func exchange(

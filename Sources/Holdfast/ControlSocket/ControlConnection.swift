@@ -29,7 +29,7 @@ final class ControlConnection: Sendable {
 
     func closeWhenIdle() {
         state.withLock { $0.isDismissed = true }
-        socket.endInput()
+        socket.shutDownInput()
     }
 
     private var isDismissed: Bool { state.withLock { $0.isDismissed } }
@@ -68,7 +68,7 @@ final class ControlConnection: Sendable {
     /// Sends a short message without blocking, and disconnects a client whose socket buffer is full.
     private func sendWithoutBlocking(_ message: ControlMessage) {
         let bytes = message.encoded()
-        if socket.send(bytes, from: 0) != bytes.count { socket.end() }
+        if socket.send(bytes, from: 0) != bytes.count { socket.shutDown() }
     }
 
     /// Reads the next request; nil if the client has closed the connection.

@@ -52,7 +52,9 @@ final class ControlListener: Sendable {
     ///
     /// It is false if the store's directory was moved or replaced, because the old path may now belong to another
     /// store.
-    var isMissing: Bool { !FileSystem.exists(path) && !FileSystem.hasLeft(FileSystem.parent(of: path), directory) }
+    var isMissing: Bool {
+        !FileSystem.exists(path) && !FileSystem.isRemovedOrReplaced(FileSystem.parent(of: path), directory)
+    }
 
     /// Creates the missing socket; a failure is ignored, because the server calls this periodically.
     func restore(for store: ReplayStore) {
@@ -77,7 +79,7 @@ final class ControlListener: Sendable {
         guard process == System.processID else { return nil }
         isRemoved.withLock { $0 = true }
         guard let last = bound.withLock({ $0.take() }) else { return nil }
-        if !FileSystem.hasLeft(path, last.identity) { try? FileSystem.remove(path) }
+        if !FileSystem.isRemovedOrReplaced(path, last.identity) { try? FileSystem.remove(path) }
         return last.socket
     }
 }

@@ -109,7 +109,7 @@ package final class ControlServer: Sendable {
         guard process == System.processID else { return }
         let socket = listener.remove()
         clients.closeAllWhenIdle()
-        socket?.endInput()
+        socket?.shutDownInput()
         task.cancel()
     }
 

@@ -33,8 +33,8 @@ package struct DeploymentChange: Sendable {
         configuration = present ?? FailoverConfiguration(local: local, regions: regions)
         (configuration.local, configuration.regions, regionsBefore) = (local, regions, present?.regions)
         force = try members.read("force", \.boolValue, "true or false") ?? false
-        if members.names("entriesMax") { entriesMax = .some(try members.number("entriesMax")) }
-        if members.names("bytesMax") { bytesMax = .some(try members.number("bytesMax")) }
+        if members.contains("entriesMax") { entriesMax = .some(try members.number("entriesMax")) }
+        if members.contains("bytesMax") { bytesMax = .some(try members.number("bytesMax")) }
         try changeSettings(members)
         try changeRegions(members)
     }
@@ -51,13 +51,13 @@ package struct DeploymentChange: Sendable {
         }
         if let after = try number("suspectAfterMs") { configuration.suspectAfterMilliseconds = after }
         if let capacity = try number("historyCapacity") { configuration.historyCapacity = Int(clamping: capacity) }
-        if members.names("detectorPauseAfterMs") {
+        if members.contains("detectorPauseAfterMs") {
             configuration.detectorPauseAfterMilliseconds = try number("detectorPauseAfterMs")
         }
         if let automatic = try members.read("automaticFailover", \.boolValue, "true or false") {
             configuration.automaticFailover = automatic
         }
-        if members.names("leaseMs") { configuration.leaseMilliseconds = try number("leaseMs") }
+        if members.contains("leaseMs") { configuration.leaseMilliseconds = try number("leaseMs") }
     }
 
     /// Applies "add" and "remove" idempotently: adding an existing region or removing a missing one does nothing.

@@ -30,9 +30,11 @@ extension ReplaySettings {
         settings.timeoutMilliseconds = try number("timeoutMs", Valid.milliseconds) ?? timeoutMilliseconds
         settings.backoffBaseMilliseconds = try number("backoffBaseMs", Valid.milliseconds) ?? backoffBaseMilliseconds
         settings.backoffMaxMilliseconds = try number("backoffMaxMs", Valid.milliseconds) ?? backoffMaxMilliseconds
-        if members.names("rate") { settings.entriesPerSecondMax = try number("rate", Valid.count) }
-        if members.names("bytesRate") { settings.bytesPerSecondMax = try members.number("bytesRate", Valid.bytesRate) }
-        if members.names("attemptsMax") { settings.attemptsMax = try number("attemptsMax", Valid.count) }
+        if members.contains("rate") { settings.entriesPerSecondMax = try number("rate", Valid.count) }
+        if members.contains("bytesRate") {
+            settings.bytesPerSecondMax = try members.number("bytesRate", Valid.bytesRate)
+        }
+        if members.contains("attemptsMax") { settings.attemptsMax = try number("attemptsMax", Valid.count) }
         if let name = try members.read("exhausted", \.stringValue, "a string") {
             guard let exhaustion = Exhaustion(name: name) else {
                 throw JSONError("\"exhausted\" is '\(name)'; give halt, park or parkKey.")
@@ -65,8 +67,8 @@ extension TotalLimits {
     package func changed(by json: JSON) throws(JSONError) -> Self {
         let members = try BodyFields(json, known: ["entries", "bytes"])
         return Self(
-            entriesMax: members.names("entries") ? try members.number("entries") : entriesMax,
-            bytesMax: members.names("bytes") ? try members.number("bytes") : bytesMax
+            entriesMax: members.contains("entries") ? try members.number("entries") : entriesMax,
+            bytesMax: members.contains("bytes") ? try members.number("bytes") : bytesMax
         )
     }
 }

@@ -47,7 +47,7 @@ struct OpenLedger: Sendable {
         do throws(HoldfastError) {
             let core = try makeTables(lmdb, environment, file)
             try system { () throws(SystemError) in try FileSystem.syncDirectory(path) }
-            try system { () throws(SystemError) in try FileSystem.syncName(of: path) }
+            try system { () throws(SystemError) in try FileSystem.syncDirectoryEntry(of: path) }
             try directory.recordStoreExists()
             return OpenLedger(core: core, directory: directory)
         } catch {

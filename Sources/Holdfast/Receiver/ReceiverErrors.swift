@@ -104,7 +104,7 @@ extension HoldfastError {
         case .alreadyOpen:
             error.message = "This process has the directory open already. Use that ledger, or close it first."
         case .inUse:
-            let user = (try? DirectoryLock.user(of: path)) ?? "unknown"
+            let user = (try? DirectoryLock.exclusiveHolder(of: path)) ?? "unknown"
             error.message =
                 "Another process has the ledger open: its LOCK was last written by \(user). Only one process can open "
                 + "a ledger; stop that process first."

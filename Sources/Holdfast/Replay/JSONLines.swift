@@ -35,7 +35,7 @@ extension [QueueEntry] {
         // Feed the splitter the body, and then an empty array, which signals the end of the input.
         for piece in [body, []] {
             do throws(ForeignInput) {
-                try splitter.take(piece)
+                try splitter.feed(piece)
             } catch {
                 throw .postedLines("The posted body is \(error.what), not JSON lines.")
             }

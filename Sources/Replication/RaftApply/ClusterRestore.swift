@@ -100,7 +100,7 @@ package struct ClusterRestore: Sendable {
         if !FileSystem.exists(parent) {
             try system { () throws(SystemError) in
                 try FileSystem.makeDirectory(parent)
-                try FileSystem.syncName(of: parent)
+                try FileSystem.syncDirectoryEntry(of: parent)
             }
         }
         let directory = try ReplicaDirectory(destination)

@@ -104,5 +104,5 @@ struct JournalDirectory: JournalDisk {
         if !files[file].isDirect { try files[file].file.syncData() }
     }
 
-    var hasLostFile: Bool { places.contains { FileSystem.hasLeft($0.path, $0.identity) } }
+    var hasLostFile: Bool { places.contains { FileSystem.isRemovedOrReplaced($0.path, $0.identity) } }
 }

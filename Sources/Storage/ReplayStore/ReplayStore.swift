@@ -259,7 +259,7 @@ package final class ReplayStore: Sendable {
     private static func syncDirectoryEntries(_ path: String) throws(HoldfastError) {
         try system { () throws(SystemError) in try FileSystem.syncDirectory(path) }
         FaultPoint.reach(.namesSync)
-        try system { () throws(SystemError) in try FileSystem.syncName(of: path) }
+        try system { () throws(SystemError) in try FileSystem.syncDirectoryEntry(of: path) }
         FaultPoint.reach(.parentSync)
     }
 

@@ -45,9 +45,9 @@ private import Platform
         download = request.download
         unsafe errorText = .allocate(capacity: Int(CURL_ERROR_SIZE))
         unsafe errorText.initialize(repeating: 0, count: Int(CURL_ERROR_SIZE))
-        try describe(request)
+        try configure(request)
         try configureTLS(request)
-        try listen()
+        try installCallbacks()
     }
 
     deinit {
@@ -91,7 +91,7 @@ private import Platform
 
     // MARK: The request
 
-    private func describe(_ request: CurlRequest) throws(CurlError) {
+    private func configure(_ request: CurlRequest) throws(CurlError) {
         try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_URL, request.address))
         try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_SHARE, UnsafeRawPointer(pool.handle)))
         try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_CUSTOMREQUEST, request.method))
@@ -145,13 +145,13 @@ private import Platform
 
     // MARK: The response
 
-    private func listen() throws(CurlError) {
+    private func installCallbacks() throws(CurlError) {
         // libcurl aborts the transfer if a callback consumes fewer bytes than it was given.
         let head: CurlReceiver = { bytes, _, count, context in
-            unsafe Transfer.at(context)?.takeHeader(Array(UnsafeBufferPointer(start: bytes, count: count))) ?? 0
+            unsafe Transfer.at(context)?.receiveHeader(Array(UnsafeBufferPointer(start: bytes, count: count))) ?? 0
         }
         let body: CurlReceiver = { bytes, _, count, context in
-            unsafe Transfer.at(context)?.takeBody(Array(UnsafeBufferPointer(start: bytes, count: count))) ?? 0
+            unsafe Transfer.at(context)?.receiveBody(Array(UnsafeBufferPointer(start: bytes, count: count))) ?? 0
         }
         let context = unsafe Unmanaged.passUnretained(self).toOpaque()
         try check(unsafe holdfast_curl_set_receiver(handle, CURLOPT_HEADERFUNCTION, head))
@@ -168,7 +168,7 @@ private import Platform
     }
 
     /// Handles one header line; returns the number of bytes consumed.
-    private func takeHeader(_ bytes: [UInt8]) -> Int {
+    private func receiveHeader(_ bytes: [UInt8]) -> Int {
         headBytes += bytes.count
         guard headBytes <= Self.headBytesMax else { return 0 }
         guard respondedNanoseconds == nil else { return bytes.count }
@@ -189,7 +189,7 @@ private import Platform
     }
 
     /// Handles a chunk of the body; returns the number of bytes consumed.
-    private func takeBody(_ bytes: [UInt8]) -> Int {
+    private func receiveBody(_ bytes: [UInt8]) -> Int {
         // Restart the timeout with each chunk: a body that is needed in full has no overall deadline.
         if wholeBodyBytesMax != nil { respondedNanoseconds = System.monotonicNanoseconds }
         if let download, response.status == 200 { return download(bytes) ? bytes.count : 0 }

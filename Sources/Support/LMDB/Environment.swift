@@ -86,7 +86,7 @@ private import Synchronization
                 self.mapSizeBytes = handle.mapSizeBytes
                 self.settings = settings
                 self.reservation = reservation
-                if isWriter { takeNumber() }
+                if isWriter { claimProcessID() }
                 return
             } catch {
                 // `mmap` fails with `ENOMEM` if the address space has no gap that is large enough, as happens under a
@@ -125,7 +125,7 @@ private import Synchronization
             var descriptor: CInt = -1
             try check("mdb_env_get_fd", unsafe mdb_env_get_fd(pointer, &descriptor))
             _ = fcntl(descriptor, F_SETFD, FD_CLOEXEC)
-            table?.align(newest: UInt64(unsafe info.me_last_txnid))
+            table?.setLastTransaction(to: UInt64(unsafe info.me_last_txnid))
             return (UInt(bitPattern: pointer), unsafe info.me_mapsize)
         } catch {
             // An environment that failed to open must be closed, and the next attempt needs a new one.
@@ -178,7 +178,7 @@ private import Synchronization
     ///
     /// LMDB would do this only at the first read. Until then, a process with the same PID in another container could
     /// claim it.
-    private func takeNumber() {
+    private func claimProcessID() {
         // If another process has claimed the PID, each later read tries again and reports the error.
         _ = try? beginRead()
     }

@@ -17,7 +17,7 @@ package final class ReaderSlot: Sendable {
     /// One more than the highest PID that Linux can assign.
     private static let processesEnd: pid_t = 1 << 22
 
-    /// Registers a reader that protects all pages until ``hold(_:)`` sets the commit.
+    /// Registers a reader that protects all pages until ``pin(_:)`` sets the commit.
     ///
     /// The environment in the directory `path` must not be open in this process.
     package init(_ path: String, readersMax: Int) throws(LMDBError) {
@@ -34,13 +34,13 @@ package final class ReaderSlot: Sendable {
                 databasesMax: 1,
                 readersMax: readersMax
             )
-            try Self.lock(descriptor, F_RDLCK, 0, F_OFD_SETLKW)
-            let process = try Self.takeNumber(descriptor)
+            try Self.lock(descriptor, kind: F_RDLCK, byte: 0, call: F_OFD_SETLKW)
+            let process = try Self.claimPseudoPID(descriptor)
             table = try ReaderTable(descriptor, file)
-            var place = try table.enter(process)
+            var place = try table.acquireSlot(process)
             if place == nil {
                 try environment.clearStaleReaders()
-                place = try table.enter(process)
+                place = try table.acquireSlot(process)
             }
             guard let place else { throw LMDBError.readersFull }
             self.place = place
@@ -53,21 +53,21 @@ package final class ReaderSlot: Sendable {
     }
 
     deinit {
-        table.leave(place)
+        table.releaseSlot(place)
         close(descriptor)
     }
 
     /// Pins the snapshot of the commit with the ID `transaction`, so that writers do not reuse its pages.
     ///
     /// That commit must have been the newest one at some time since this object was created.
-    package func hold(_ transaction: UInt64) { table.hold(place, transaction) }
+    package func pin(_ transaction: UInt64) { table.pin(place, transaction) }
 
     /// Claims an unused pseudo-PID by locking its byte in the lock file.
-    private static func takeNumber(_ descriptor: CInt) throws(LMDBError) -> pid_t {
+    private static func claimPseudoPID(_ descriptor: CInt) throws(LMDBError) -> pid_t {
         while true {
             let number = pid_t.random(in: processesEnd...pid_t.max)
             do throws(LMDBError) {
-                try lock(descriptor, F_WRLCK, off_t(number), F_OFD_SETLK)
+                try lock(descriptor, kind: F_WRLCK, byte: off_t(number), call: F_OFD_SETLK)
                 return number
             } catch {
                 guard error.status == EAGAIN || error.status == EACCES else { throw error }
@@ -75,7 +75,7 @@ package final class ReaderSlot: Sendable {
         }
     }
 
-    private static func lock(_ descriptor: CInt, _ kind: CInt, _ byte: off_t, _ call: CInt) throws(LMDBError) {
+    private static func lock(_ descriptor: CInt, kind: CInt, byte: off_t, call: CInt) throws(LMDBError) {
         var range = flock()
         range.l_type = Int16(kind)
         range.l_whence = Int16(SEEK_SET)

@@ -62,13 +62,13 @@ private import Glibc
     ///
     /// Call it with the data file open for writing, before the first transaction. The two IDs differ if the data file
     /// was replaced while a reader was open, or if a writer was killed between its commit and the update of this table.
-    func align(newest: UInt64) {
+    func setLastTransaction(to newest: UInt64) {
         let size = size
         if size > 0 { unsafe holdfast_readers_align(memory, size, newest) }
     }
 
     /// Takes a reader slot for a PID, and returns the slot's index; nil if no slot is free.
-    func enter(_ process: Int32) throws(LMDBError) -> CInt? {
+    func acquireSlot(_ process: Int32) throws(LMDBError) -> CInt? {
         let index = unsafe holdfast_readers_enter(memory, size, process)
         if index == -EAGAIN { return nil }
         guard index >= 0 else { throw LMDBError(call: "pthread_mutex_lock", status: -index) }
@@ -76,8 +76,7 @@ private import Glibc
     }
 
     /// Sets the commit that a slot pins.
-    func hold(_ place: CInt, _ transaction: UInt64) { unsafe holdfast_readers_hold(memory, place, transaction) }
+    func pin(_ place: CInt, _ transaction: UInt64) { unsafe holdfast_readers_hold(memory, place, transaction) }
 
-    /// Frees a slot.
-    func leave(_ place: CInt) { unsafe holdfast_readers_leave(memory, place) }
+    func releaseSlot(_ place: CInt) { unsafe holdfast_readers_leave(memory, place) }
 }

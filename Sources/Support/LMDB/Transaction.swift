@@ -218,14 +218,14 @@ package struct Database: Sendable, Hashable {
                 && UnsafeRawBufferPointer(start: pair.key.mv_data, count: pair.key.mv_size).elementsEqual(key)
         }
         guard isIt else { throw LMDBError(call: "the first pair of a table", status: MDB_CORRUPTED) }
-        _ = try unsafe pair.run(pageSize: try pageSize())
+        _ = try unsafe pair.overflowRun(pageSize: try pageSize())
         try check("mdb_cursor_del", unsafe mdb_cursor_del(cursor, 0))
     }
 
     /// Removes all key-value pairs of a database, in time proportional to its number of pages, not of pairs.
     ///
     /// - Throws: `MDB_CORRUPTED` if a value refers to pages of other data. Nothing has changed then.
-    package mutating func empty(_ database: Database) throws(LMDBError) {
+    package mutating func removeAll(in database: Database) throws(LMDBError) {
         let isExact = try hasLargeValues(database) ? hasExactRuns(database) : true
         guard isExact else {
             // An incorrect overflow header would make `mdb_drop` abort the process, so delete the pairs one by one.
@@ -237,7 +237,7 @@ package struct Database: Sendable, Hashable {
 
     /// Whether the overflow header of each large value has the correct page count.
     ///
-    /// - Throws: `MDB_CORRUPTED` if a value refers to pages of other data; ``empty(_:)`` then throws it too.
+    /// - Throws: `MDB_CORRUPTED` if a value refers to pages of other data; ``removeAll(in:)`` then throws it too.
     @discardableResult
     package func hasExactRuns(_ database: Database) throws(LMDBError) -> Bool {
         let pageSize = try pageSize()
@@ -245,7 +245,7 @@ package struct Database: Sendable, Hashable {
         var found = try cursor.first()
         var isExact = true
         while found {
-            if try cursor.run(pageSize: pageSize) == .short { isExact = false }
+            if try cursor.overflowRun(pageSize: pageSize) == .short { isExact = false }
             environment.noteStreamed(cursor.value.count)
             found = try cursor.next()
         }
@@ -289,7 +289,7 @@ package struct Database: Sendable, Hashable {
             }
             try check("mdb_cursor_get", unsafe pair.status)
             unsafe environment.noteStreamed(pair.value.mv_size)
-            return unsafe (cursor, try pair.run(pageSize: try pageSize()) != nil)
+            return unsafe (cursor, try pair.overflowRun(pageSize: try pageSize()) != nil)
         } catch {
             unsafe mdb_cursor_close(cursor)
             throw error
@@ -363,11 +363,12 @@ package struct Database: Sendable, Hashable {
     }
 
     /// Throws the error with which ``Transaction/delete(_:in:)`` would refuse to remove this pair.
-    package func verifyPages(pageSize: Int) throws(LMDBError) { _ = try run(pageSize: pageSize) }
+    package func verifyPages(pageSize: Int) throws(LMDBError) { _ = try overflowRun(pageSize: pageSize) }
 
-    /// Checks the overflow header of the current value, as `Pair.run` does; nil if the value is in its leaf page.
-    fileprivate func run(pageSize: Int) throws(LMDBError) -> Run? {
-        try unsafe Pair(status: MDB_SUCCESS, key: currentKey, value: currentValue).run(pageSize: pageSize)
+    /// Checks the overflow header of the current value, as `Pair.overflowRun` does; nil if the value is in its leaf
+    /// page.
+    fileprivate func overflowRun(pageSize: Int) throws(LMDBError) -> Run? {
+        try unsafe Pair(status: MDB_SUCCESS, key: currentKey, value: currentValue).overflowRun(pageSize: pageSize)
     }
 
     /// The pair's key; empty if the last move found no pair.
@@ -395,7 +396,7 @@ package struct Database: Sendable, Hashable {
     /// would overwrite them.
     ///
     /// - Throws: `MDB_CORRUPTED` if the header describes pages that do not belong to the value.
-    func run(pageSize: Int) throws(LMDBError) -> Run? {
+    func overflowRun(pageSize: Int) throws(LMDBError) -> Run? {
         guard let key = unsafe key.mv_data, let value = unsafe value.mv_data else { return nil }
         // The layout of an LMDB leaf node: the value's length (4 bytes), flags (2), the key's length (2), the key, and
         // then the value or, if flag bit 0 is set, the number of its first overflow page.

@@ -32,15 +32,15 @@ package final class AsyncSemaphore: Sendable {
     ///
     /// - Throws: `CancellationError` if the task is cancelled while it waits, and errors of `body`.
     package func with<Result>(_ body: () async throws -> Result) async throws -> Result {
-        try await take()
-        defer { give() }
+        try await acquire()
+        defer { release() }
         return try await body()
     }
 
-    /// Takes a slot, which ``give()`` releases.
+    /// Takes a slot, which ``release()`` releases.
     ///
     /// - Throws: `CancellationError` if the task is cancelled while it waits.
-    package func take() async throws {
+    package func acquire() async throws {
         let ticket: UInt64? = state.withLock { state in
             guard state.free == 0 else {
                 state.free -= 1
@@ -72,7 +72,7 @@ package final class AsyncSemaphore: Sendable {
     }
 
     /// Releases a slot, and gives it to the task that has waited longest.
-    package func give() {
+    package func release() {
         let waiter = state.withLock { state -> CheckedContinuation<Void, any Error>? in
             if let waiter = state.next() { return waiter }
             state.free += 1

@@ -24,7 +24,7 @@ package final class DirectoryLock: Sendable {
     /// Whether the last holder recorded that it closed the store without an error.
     ///
     /// If it is false, that holder was killed or failed, or there was no earlier holder.
-    package let saysClosed: Bool
+    package let wasClosedCleanly: Bool
 
     /// Whether the last holder closed the store without an error, or the LOCK file names no earlier holder.
     package let wasClosed: Bool
@@ -36,8 +36,8 @@ package final class DirectoryLock: Sendable {
     private init(_ lock: FileLock, before: String = storeLine + closedLine, isNew: Bool = false) {
         self.lock = lock
         hadStore = Self.hasStoreLine(before)
-        saysClosed = before.hasSuffix(Self.closedLine)
-        wasClosed = saysClosed || before.isEmpty
+        wasClosedCleanly = before.hasSuffix(Self.closedLine)
+        wasClosed = wasClosedCleanly || before.isEmpty
         self.isNew = isNew
     }
 
@@ -53,7 +53,7 @@ package final class DirectoryLock: Sendable {
     ) throws(SystemError) -> Attempt {
         let isNew = !FileSystem.exists(directory + "/LOCK")
         let lock: FileLock
-        switch try attempt(directory, beside: data, O_RDWR, .exclusive, patience) {
+        switch try attempt(directory, beside: data, access: O_RDWR, kind: .exclusive, wait: patience) {
         case .held(let held): lock = held
         case .busy(let file): return .busy(lastWriter: try writer(file))
         }
@@ -72,17 +72,24 @@ package final class DirectoryLock: Sendable {
     private static func attempt(
         _ directory: String,
         beside data: String,
-        _ access: CInt,
-        _ kind: File.OpenFileLock,
-        _ patience: LockWait
+        access: CInt,
+        kind: File.OpenFileLock,
+        wait patience: LockWait
     ) throws(SystemError) -> FileLock.Attempt {
         var triesLeft = 16
         while true {
-            let attempt = try FileLock.attempt(directory + "/LOCK", beside: data, access, kind, patience) {
+            let attempt = try FileLock.attempt(
+                directory + "/LOCK",
+                beside: data,
+                access: access,
+                kind: kind,
+                wait: patience
+            ) {
                 try? writer($0)
             }
             triesLeft -= 1
-            guard case .held(let lock) = attempt, triesLeft > 0, FileSystem.hasLeft(lock.file.path, lock.identity)
+            guard case .held(let lock) = attempt, triesLeft > 0,
+                FileSystem.isRemovedOrReplaced(lock.file.path, lock.identity)
             else {
                 return attempt
             }
@@ -96,7 +103,7 @@ package final class DirectoryLock: Sendable {
     package static func hadStore(in directory: String) -> Bool { hasStoreLine(text(in: directory)) }
 
     /// Whether the last holder recorded that it closed the store in `directory` without an error; this takes no lock.
-    package static func saysClosed(in directory: String) -> Bool { text(in: directory).hasSuffix(closedLine) }
+    package static func wasClosedCleanly(in directory: String) -> Bool { text(in: directory).hasSuffix(closedLine) }
 
     private static func text(in directory: String) -> String {
         let bytes = try? File(regular: directory + "/LOCK", O_RDONLY | O_NOFOLLOW).read(atMost: 1024, at: 0)
@@ -111,13 +118,12 @@ package final class DirectoryLock: Sendable {
         return bytes.indices.contains { bytes[$0...].starts(with: line) }
     }
 
-    /// Records that the directory has a complete store.
-    package func noteStore() throws(SystemError) {
+    package func recordStoreExists() throws(SystemError) {
         if !hadStore { try lock.file.write(Array(Self.storeLine.utf8)) }
     }
 
     /// Records for the next holder that this one closed the store without an error.
-    package func noteClosed() throws(SystemError) {
+    package func recordCleanClose() throws(SystemError) {
         if lock.isOwn { try lock.file.write(Array(Self.closedLine.utf8)) }
     }
 
@@ -132,7 +138,7 @@ package final class DirectoryLock: Sendable {
         _ patience: LockWait = .none
     ) throws(SystemError) -> Attempt? {
         do throws(SystemError) {
-            switch try attempt(directory, beside: data, O_RDONLY, .shared, patience) {
+            switch try attempt(directory, beside: data, access: O_RDONLY, kind: .shared, wait: patience) {
             case .held(let lock): return .held(DirectoryLock(lock))
             case .busy(let file): return .busy(lastWriter: try writer(file))
             }
@@ -148,7 +154,7 @@ package final class DirectoryLock: Sendable {
     /// The LOCK file's description of the process that has `directory` locked exclusively; nil if no process has.
     ///
     /// This takes no lock, and ignores shared locks.
-    package static func user(of directory: String) throws(SystemError) -> String? {
+    package static func exclusiveHolder(of directory: String) throws(SystemError) -> String? {
         guard FileSystem.exists(directory + "/LOCK") else { return nil }
         let file = try File(regular: directory + "/LOCK", O_RDONLY | O_NOFOLLOW)
         guard try file.isLockedExclusively() else { return nil }

@@ -13,7 +13,7 @@ extension System {
     }
 
     /// Makes the signal `number` terminate the process from now on, whatever the process is doing.
-    package static func letThrough(signal number: CInt) {
+    package static func terminate(onSignal number: CInt) {
         // The kernel ignores signals with the default action for PID 1, as in a container, so PID 1 needs a handler
         // that exits.
         let exitAsEnded: @convention(c) (CInt) -> Void = { _exit(128 + $0) }
@@ -26,7 +26,7 @@ extension System {
     package static func obeyEndingSignals() {
         guard getpid() == 1 else { return }
         for number in [SIGHUP, SIGINT, SIGQUIT, SIGTERM] where !isIgnored(signal: number) {
-            letThrough(signal: number)
+            terminate(onSignal: number)
         }
     }
 
@@ -37,7 +37,7 @@ extension System {
         let kept = [SIGHUP, SIGINT, SIGTERM].filter { !isIgnored(signal: $0) }.map { number in
             var action = sigaction()
             unsafe sigaction(number, nil, &action)
-            letThrough(signal: number)
+            terminate(onSignal: number)
             return (number, action)
         }
         defer {

@@ -27,7 +27,7 @@ package final class FileLock: Sendable {
         // Unlock explicitly. Closing the descriptor is not enough: a program that this process is starting has copies
         // of all descriptors until it runs, and they would keep the lock.
         if isOwn { _ = try? file.setLock(.none) }
-        ForkTable.leave(file.descriptor)
+        ForkTable.unregister(file.descriptor)
     }
 
     /// Tries to lock the file at `path` exclusively; a missing file is created with the same owner as the file `data`.
@@ -38,25 +38,25 @@ package final class FileLock: Sendable {
         beside data: String,
         _ patience: LockWait = .none
     ) throws(SystemError) -> Attempt {
-        try attempt(path, beside: data, O_RDWR, .exclusive, patience) { _ in nil }
+        try attempt(path, beside: data, access: O_RDWR, kind: .exclusive, wait: patience) { _ in nil }
     }
 
     /// Opens the file at `path` with the access mode `access`, and tries to take a shared or exclusive lock on it.
     static func attempt(
         _ path: String,
         beside data: String,
-        _ access: CInt,
-        _ lock: File.OpenFileLock,
-        _ patience: LockWait,
+        access: CInt,
+        kind lock: File.OpenFileLock,
+        wait patience: LockWait,
         holder: (File) -> String?
     ) throws(SystemError) -> Attempt {
-        let file = try ForkTable.enter { () throws(SystemError) in
+        let file = try ForkTable.register { () throws(SystemError) in
             try File.open(path, access, beside: data)
         }
         var isHeld = false
-        defer { if !isHeld { ForkTable.leave(file.descriptor) } }
+        defer { if !isHeld { ForkTable.unregister(file.descriptor) } }
         let identity = try file.identity()
-        isHeld = try patience.take(lock, of: file, holder: holder)
+        isHeld = try patience.acquire(lock, of: file, holder: holder)
         return isHeld ? .held(FileLock(file, identity)) : .busy(file)
     }
 
@@ -85,7 +85,7 @@ enum ForkTable {
     }()
 
     /// Opens a descriptor with `body`, and adds it to the table.
-    static func enter(_ body: () throws(SystemError) -> File) throws(SystemError) -> File {
+    static func register(_ body: () throws(SystemError) -> File) throws(SystemError) -> File {
         try descriptors.withLock { (descriptors) throws(SystemError) in
             let file = try body()
             descriptors.insert(file.descriptor)
@@ -93,5 +93,5 @@ enum ForkTable {
         }
     }
 
-    static func leave(_ descriptor: CInt) { descriptors.withLock { _ = $0.remove(descriptor) } }
+    static func unregister(_ descriptor: CInt) { descriptors.withLock { _ = $0.remove(descriptor) } }
 }

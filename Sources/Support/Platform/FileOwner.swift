@@ -36,7 +36,7 @@ struct FileOwner {
     var isOwn: Bool { user == geteuid() && group == getegid() && (mode == nil || mode == 0o600) }
 
     /// Gives a new file this owner and these permissions, as far as the system allows it.
-    func take(_ file: File) throws(SystemError) {
+    func apply(to file: File) throws(SystemError) {
         // An ordinary user cannot give a file to another user, but can choose one of the user's own groups.
         if fchown(file.descriptor, user, group) != 0 { _ = fchown(file.descriptor, uid_t.max, group) }
         guard let mode else { return }
@@ -52,7 +52,7 @@ struct FileOwner {
     ///
     /// A symbolic link at `path` is not followed. Failing to set the permissions is an error, because wrong ones would
     /// let other users send commands.
-    func take(socket path: String) throws(SystemError) {
+    func apply(toSocket path: String) throws(SystemError) {
         // The owner, group and permissions are usually correct already, and checking is faster than setting them.
         if let has = FileSystem.entry(path), has.st_mode == S_IFSOCK | (mode ?? 0o600),
             (has.st_uid, has.st_gid) == (user, group)
@@ -90,7 +90,7 @@ extension File {
     }
 
     /// Gives this file the owner, the group and the permissions of the file `data`, as far as the system allows it.
-    package func copyOwner(of data: String) throws(SystemError) { try FileOwner(ofFilesBeside: data).take(self) }
+    package func copyOwner(of data: String) throws(SystemError) { try FileOwner(ofFilesBeside: data).apply(to: self) }
 
     /// Creates a file as ``open(_:_:beside:)`` does.
     ///
@@ -98,7 +98,7 @@ extension File {
     package static func make(_ path: String, _ flags: CInt, beside data: String) throws(SystemError) -> File {
         let owner = try FileOwner(ofFilesBeside: data)
         if !owner.isOwn, let file = try? File(FileSystem.parent(of: path), O_RDWR | CInt(holdfast_unnamed)) {
-            try owner.take(file)
+            try owner.apply(to: file)
             let source = "/proc/self/fd/\(file.descriptor)"
             if unsafe linkat(AT_FDCWD, source, AT_FDCWD, path, AT_SYMLINK_FOLLOW) == 0 {
                 return try File(regular: path, flags | O_NOFOLLOW)
@@ -108,7 +108,7 @@ extension File {
         // Create the file directly under its name, because the file system does not support `O_TMPFILE`, or the file
         // needs no change of owner.
         let file = try File(path, flags | O_CREAT | O_EXCL | O_NOFOLLOW)
-        if !owner.isOwn { try owner.take(file) }
+        if !owner.isOwn { try owner.apply(to: file) }
         return file
     }
 }

@@ -50,7 +50,7 @@ package enum FileSystem {
         do throws(SystemError) { try check("mkdir", path, unsafe mkdir(path, 0o777)) } catch {
             guard isDirectory(path) else { throw error }
         }
-        try syncName(of: path)
+        try syncDirectoryEntry(of: path)
     }
 
     /// Removes a directory and everything in it; links are removed, not followed.
@@ -115,7 +115,7 @@ package enum FileSystem {
     /// Makes the directory entry of the directory at `path` durable.
     ///
     /// It syncs the parent directory. If this process may not read the parent, it syncs the whole file system.
-    package static func syncName(of path: String) throws(SystemError) {
+    package static func syncDirectoryEntry(of path: String) throws(SystemError) {
         do throws(SystemError) {
             try syncDirectory(path + "/..")
         } catch {
@@ -170,7 +170,7 @@ package enum FileSystem {
     }
 
     /// Whether the file `identity` has been removed from `path` or replaced there; false if access is denied.
-    package static func hasLeft(_ path: String, _ identity: FileIdentity) -> Bool {
+    package static func isRemovedOrReplaced(_ path: String, _ identity: FileIdentity) -> Bool {
         var status = stat()
         guard unsafe stat(path, &status) == 0 else { return errno == ENOENT || errno == ENOTDIR }
         return FileIdentity(device: UInt64(status.st_dev), inode: UInt64(status.st_ino)) != identity

@@ -69,7 +69,7 @@ package struct LockWait {
     /// Takes the lock of a file, after earlier requests; returns false after the time limit.
     ///
     /// `holder`: Returns a text that identifies the current holder.
-    func take(_ lock: File.OpenFileLock, of file: File, holder: (File) -> String?) throws(SystemError) -> Bool {
+    func acquire(_ lock: File.OpenFileLock, of file: File, holder: (File) -> String?) throws(SystemError) -> Bool {
         if try file.setLock(lock) { return true }
         guard milliseconds > 0 else { return false }
         // The kernel does not tell a holder about waiters, so announce this one with a shared lock on the directory.
@@ -77,13 +77,13 @@ package struct LockWait {
         let directory = try? File(FileSystem.parent(of: file.path), O_RDONLY | O_DIRECTORY)
         _ = try? directory?.setLock(.shared)
         defer { withExtendedLifetime(directory) {} }
-        stand(in: try LockRequest(file, lock)) { holder(file) }
+        waitForCompletion(of: try LockRequest(file, lock)) { holder(file) }
         // Lock again without blocking. This succeeds if the request was granted, and reports the error if it failed.
         return try file.setLock(lock)
     }
 
     /// Waits until the request has ended, or the time limit is reached.
-    private func stand(in request: LockRequest, _ holder: () -> String?) {
+    private func waitForCompletion(of request: LockRequest, _ holder: () -> String?) {
         var (seen, waited, isReported) = (holder(), Int64(0), false)
         while waited < milliseconds {
             let step = min(1000, milliseconds - waited)

@@ -81,16 +81,16 @@ package struct ShellCommand: Sendable {
                 isStopped = true
                 process.kill()
             }
-            if ready[0] { hasErrors = Self.pass(standardError, &lastLine, errorOutput) }
+            if ready[0] { hasErrors = Self.forwardErrorOutput(standardError, &lastLine, errorOutput) }
             guard let ending = try process.poll() else { continue }
             // Read the output that the command wrote before its end. Do not wait for background processes, which can
             // write more.
             var left = 64
             while left > 0, hasErrors, File.wait(toRead: [standardError], milliseconds: 0)[0] {
-                hasErrors = Self.pass(standardError, &lastLine, errorOutput)
+                hasErrors = Self.forwardErrorOutput(standardError, &lastLine, errorOutput)
                 left -= 1
             }
-            if hasErrors { handOver(standardError) }
+            if hasErrors { drainInBackground(standardError) }
             // The input file's offset is shared with all processes of the command, so it shows how much they have read.
             let read = lseek(standardInput.descriptor, 0, SEEK_CUR)
             return Outcome(ending: ending, lastLine: lastLine.bytes, inputRead: max(0, Int(read)))
@@ -100,16 +100,18 @@ package struct ShellCommand: Sendable {
     /// Hands the pipe over to a `cat` process, which drains it until the last background process exits.
     ///
     /// Closing the pipe would kill a background process with SIGPIPE at its next write to standard error.
-    private func handOver(_ pipe: File) {
+    private func drainInBackground(_ pipe: File) {
         // A shell redirects a background command's standard input to /dev/null, so pass the pipe as descriptor 3.
         let relay = "exec 3<&0; command -p cat <&3 " + (showsBackgroundErrors ? ">&2 &" : ">/dev/null 2>&1 &")
         _ = try? ChildProcess("/bin/sh", ["-c", relay], environment: [:], standardInput: pipe).wait()
     }
 
     /// Passes the available standard error output to `errorOutput` and `lastLine`; returns false at end of file.
-    private static func pass(_ file: File, _ lastLine: inout LastLine, _ errorOutput: ([UInt8]) -> Void) -> Bool {
+    private static func forwardErrorOutput(_ file: File, _ lastLine: inout LastLine, _ errorOutput: ([UInt8]) -> Void)
+        -> Bool
+    {
         guard let bytes = try? file.read(atMost: 16 << 10), !bytes.isEmpty else { return false }
-        lastLine.take(bytes)
+        lastLine.append(bytes)
         errorOutput(bytes)
         return true
     }
@@ -135,7 +137,7 @@ private struct LastLine {
 
     var bytes: [UInt8] { begun.isEmpty ? whole : begun }
 
-    mutating func take(_ chunk: [UInt8]) {
+    mutating func append(_ chunk: [UInt8]) {
         for byte in chunk {
             if byte == UInt8(ascii: "\n") || byte == UInt8(ascii: "\r") {
                 if !begun.isEmpty { whole = begun }

@@ -18,14 +18,14 @@ private import Glibc
     let file: File
 
     private init(_ path: String, _ call: String, _ make: () -> CInt) throws(SystemError) {
-        file = try ForkTable.enter { () throws(SystemError) in
+        file = try ForkTable.register { () throws(SystemError) in
             let descriptor = make()
             guard descriptor >= 0 else { throw SystemError(call: call, number: errno, path: path) }
             return File(adopting: descriptor, path: path)
         }
     }
 
-    deinit { ForkTable.leave(file.descriptor) }
+    deinit { ForkTable.unregister(file.descriptor) }
 
     private static let flags = CInt(SOCK_NONBLOCK.rawValue | SOCK_CLOEXEC.rawValue)
 
@@ -42,7 +42,7 @@ private import Glibc
         try unsafe withAddress("bind") { unsafe bind($0, $1, $2) }
         do throws(SystemError) {
             // Nobody can connect before `listen`, so the initial permissions are harmless.
-            try owner.take(socket: path)
+            try owner.apply(toSocket: path)
             guard listen(file.descriptor, 128) == 0 else { throw failure("listen") }
         } catch {
             try? FileSystem.remove(path)
@@ -128,10 +128,10 @@ private import Glibc
     }
 
     /// Shuts down the receiving side, which wakes any reader and stops the peer from sending.
-    package func endInput() { shutdown(file.descriptor, CInt(SHUT_RD)) }
+    package func shutDownInput() { shutdown(file.descriptor, CInt(SHUT_RD)) }
 
     /// Shuts down the connection in both directions, which wakes any waiter.
-    package func end() { shutdown(file.descriptor, CInt(SHUT_RDWR)) }
+    package func shutDown() { shutdown(file.descriptor, CInt(SHUT_RDWR)) }
 
     /// The PID of the peer; nil if it is not visible in this PID namespace, as in another container.
     package var peer: Int32? {

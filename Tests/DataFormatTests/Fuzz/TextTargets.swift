@@ -121,10 +121,10 @@ enum TextTargets {
         var splitter = ObjectSplitter(lengthMax: 64 << 20, areCommands: areCommands)
         var objects: [InputObject] = []
         for start in stride(from: 0, to: input.count, by: pieces) {
-            guard (try? splitter.take(Array(input[start..<min(start + pieces, input.count)]))) != nil else { return [] }
+            guard (try? splitter.feed(Array(input[start..<min(start + pieces, input.count)]))) != nil else { return [] }
             while let object = splitter.next() { objects.append(object) }
         }
-        guard (try? splitter.take([])) != nil else { return [] }
+        guard (try? splitter.feed([])) != nil else { return [] }
         while let object = splitter.next() { objects.append(object) }
         return objects
     }

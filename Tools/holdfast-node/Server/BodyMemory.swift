@@ -68,8 +68,8 @@ final class BodyMemory: Sendable {
             return used.drains > runningDrainsMax
         }
         defer { used.withLock { $0.drains -= 1 } }
-        guard (try? await drains.take()) != nil else { return (BadRequest.cancelled.response, 0) }
-        defer { drains.give() }
+        guard (try? await drains.acquire()) != nil else { return (BadRequest.cancelled.response, 0) }
+        defer { drains.release() }
         // The client may have given up meanwhile, and its entries would then be lost.
         guard !mustWait || !request.hasClientHungUp else { return (BadRequest.cancelled.response, 0) }
         // The response cannot be refused once the entries have been removed, so its room is reserved beforehand.

@@ -36,7 +36,8 @@ final class AppendStore {
     /// Closes the store, then waits up to 100 ms for a waiting process to acquire its lock.
     func handOver() async {
         await close()
-        for _ in 0..<20 where DirectoryLock.hasWaiters(path.store) && (try? DirectoryLock.user(of: path.store)) == nil {
+        for _ in 0..<20
+        where DirectoryLock.hasWaiters(path.store) && (try? DirectoryLock.exclusiveHolder(of: path.store)) == nil {
             try? await Task.sleep(for: .milliseconds(5))
         }
     }

@@ -56,7 +56,7 @@ struct Diagnostics {
             }
         }
         do throws(SystemError) {
-            holder = try DirectoryLock.user(of: store).map(Advice.owner)
+            holder = try DirectoryLock.exclusiveHolder(of: store).map(Advice.owner)
             if let holder {
                 note(.ok, "lock", "A process has the store open; LOCK was last written by \(holder).")
             } else {

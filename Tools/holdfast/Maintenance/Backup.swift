@@ -65,7 +65,7 @@ struct Backup: ParsableCommand, Interruptible {
         let reader = try StoreReader.open(store)
         try checkNewDirectory(to)
         let identity = try reader.superblock().store
-        if try DirectoryLock.user(of: store) != nil {
+        if try DirectoryLock.exclusiveHolder(of: store) != nil {
             errorOutput(
                 "The store is in use: a read transaction stays open until the copy is written, so the store's file "
                     + "can grow."

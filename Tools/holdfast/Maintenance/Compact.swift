@@ -110,7 +110,7 @@ struct Compact: ParsableCommand, Interruptible {
         try reader.checkNoBackup()
         let (entries, size) = (try reader.entryCount(), try reader.size())
         let free = try FileSystem.freeBytes(at: argument.store)
-        let user = try DirectoryLock.user(of: argument.store)
+        let user = try DirectoryLock.exclusiveHolder(of: argument.store)
         let more = (level.map { " --level \($0)" } ?? "") + (trainDictionary ? " --train-dictionary" : "")
         try format.forObject.printPlan(
             "lock the store, write its \(counted(entries, "entry", "entries")) to a new file, sync it, "

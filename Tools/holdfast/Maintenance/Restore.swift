@@ -88,14 +88,14 @@ struct Restore: ParsableCommand, Interruptible {
     /// Finds out what the new store would lack, and refuses a replica's directory if the operator can avoid that loss.
     private func review(_ source: String, _ reader: StoreReader) throws -> RestoreReview {
         let isReplica = source != backup
-        if isReplica, let user = try DirectoryLock.user(of: source) {
+        if isReplica, let user = try DirectoryLock.exclusiveHolder(of: source) {
             throw Failure(
                 .inUse,
                 "The replica in '\(backup)' is still running (\(user)), so the new store would lack its later writes. "
                     + "Nothing was changed. Stop all replicas first, or restore a backup."
             )
         }
-        guard !upToDate || isReplica && DirectoryLock.saysClosed(in: source) else {
+        guard !upToDate || isReplica && DirectoryLock.wasClosedCleanly(in: source) else {
             throw Failure(
                 .usage,
                 "--up-to-date needs the directory of a replica that has shut down cleanly, because other sources can "
@@ -122,7 +122,7 @@ struct Restore: ParsableCommand, Interruptible {
     /// The fields that the plan and the result share: what to know and to do before the new store is used.
     private func advice(_ review: RestoreReview) -> [Field] {
         var warnings = review.warnings + review.exceededLimits.map { $0 + " Raise the limit before you use the store." }
-        if let user = try? DirectoryLock.user(of: backup) {
+        if let user = try? DirectoryLock.exclusiveHolder(of: backup) {
             warnings.append("The service of '\(backup)' is still running (\(user)).")
         }
         if review.awaitsPrimary {

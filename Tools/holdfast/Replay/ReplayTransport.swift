@@ -89,7 +89,7 @@ struct ReplayTransport: ParsableArguments {
         do {
             guard let sink = try sink(DeliveryPath(), { 0 }) else { return [] }
             _ = try sink.tls.read()
-            return try sink.readHeaders().keys.filter(sink.sets).sorted()
+            return try sink.readHeaders().keys.filter(sink.overridesHeader).sorted()
         } catch let fault as TextFile.Fault {
             throw Failure(fault)
         }

@@ -102,7 +102,9 @@ final class TransientStore: ReplayQueues {
     func close() async {
         let now = state.withLock { $0 }
         if now.isOpen { await now.store.close() }
-        guard let sending, !FileSystem.hasLeft(Self.lockPath(path, region), sending.identity) else { return }
+        guard let sending, !FileSystem.isRemovedOrReplaced(Self.lockPath(path, region), sending.identity) else {
+            return
+        }
         // Remove the file while the lock is held. A process that waits for the lock then finds that the file is gone,
         // and creates another.
         try? FileSystem.remove(Self.lockPath(path, region))
@@ -183,7 +185,7 @@ final class TransientStore: ReplayQueues {
             }
             // The previous holder may have deleted the lock file after this process opened it. A lock on a deleted file
             // excludes nobody, so try again in that case.
-            if !FileSystem.hasLeft(file, lock.identity) { return lock }
+            if !FileSystem.isRemovedOrReplaced(file, lock.identity) { return lock }
         }
         return nil
     }

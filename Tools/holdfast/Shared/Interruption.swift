@@ -61,7 +61,7 @@ final class Interruption: Sendable {
     static func end(with interrupted: Interrupted) -> Never {
         // Printing the report would block if standard error is full, so let a further signal kill the process.
         if !File.standardError.takesMore {
-            for signal in names.keys { System.letThrough(signal: signal) }
+            for signal in names.keys { System.terminate(onSignal: signal) }
         }
         HoldfastTool.end(with: interrupted)
     }

@@ -91,7 +91,7 @@ struct ObjectReader {
             return
         }
         do throws(ForeignInput) {
-            try splitter.take(piece)
+            try splitter.feed(piece)
         } catch {
             undecoded = piece
             throw Failure(

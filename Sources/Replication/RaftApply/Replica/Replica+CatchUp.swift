@@ -183,8 +183,8 @@ extension Replica {
         try await transport.fetch(manifest, to: scratch + "/snapshot")
         // The log has grown during the download, and the replica is up to date only once it has those entries too.
         if let present = try? await engine.barrier() { progress.withLock { $0.catchUpIndex = present } }
-        guard (try? await storeChanges.take()) != nil else { return }
-        defer { storeChanges.give() }
+        guard (try? await storeChanges.acquire()) != nil else { return }
+        defer { storeChanges.release() }
         do throws(HoldfastError) {
             _ = try await stateMachine.install(manifest) { (copy) throws(HoldfastError) in
                 // The fetched file is not needed afterwards, and the disk may have no room for a copy.

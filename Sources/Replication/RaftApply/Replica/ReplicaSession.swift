@@ -142,11 +142,11 @@ package final class ReplicaSession: Sendable {
     private func openIfNeeded() async throws(HoldfastError) -> SessionID {
         if let usableSession { return usableSession }
         do {
-            try await opening.take()
+            try await opening.acquire()
         } catch {
             throw HoldfastError.notProposed
         }
-        defer { opening.give() }
+        defer { opening.release() }
         if let usableSession { return usableSession }
         let rollbacks = replica.rollbacks
         let session = try await replica.openSession(ofLeader: expiresWithLeadership)

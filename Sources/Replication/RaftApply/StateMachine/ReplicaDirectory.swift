@@ -32,7 +32,7 @@ struct ReplicaDirectory: Sendable {
         if !FileSystem.exists(path) {
             try system { () throws(SystemError) in
                 try FileSystem.makeDirectory(path)
-                try FileSystem.syncName(of: path)
+                try FileSystem.syncDirectoryEntry(of: path)
             }
         }
         self.path = FileSystem.realPath(path)

@@ -47,7 +47,9 @@ extension Route {
                 excerpt.fileBytes = try File.openAnnounced(store.files.path).size()
                 return .json(
                     .object(
-                        excerpt.members.all + [("openedBy", try DirectoryLock.user(of: store.files.directory).json)]
+                        excerpt.members.all + [
+                            ("openedBy", try DirectoryLock.exclusiveHolder(of: store.files.directory).json)
+                        ]
                     )
                 )
             }

@@ -32,7 +32,9 @@ package struct OpenFiles: Sendable {
 
     /// Whether the data file is no longer at its path, because its directory was removed, renamed or replaced.
     package var hasLeft: Bool {
-        guard let expected = identity.withLock({ $0 }), FileSystem.hasLeft(path, expected) else { return false }
+        guard let expected = identity.withLock({ $0 }), FileSystem.isRemovedOrReplaced(path, expected) else {
+            return false
+        }
         // A compaction may have replaced the file since its identity was read.
         return identity.withLock { $0 == expected }
     }
@@ -47,7 +49,9 @@ package struct OpenFiles: Sendable {
     }
 
     /// Whether the LOCK file was removed or replaced, so that another process can have locked a new one.
-    package var lockHasLeft: Bool { lockIdentity.map { FileSystem.hasLeft(directory + "LOCK", $0) } ?? false }
+    package var lockHasLeft: Bool {
+        lockIdentity.map { FileSystem.isRemovedOrReplaced(directory + "LOCK", $0) } ?? false
+    }
 
     /// The error to reject changes with if the files were moved, replaced or removed; otherwise nil.
     package var missingFileError: HoldfastError? {

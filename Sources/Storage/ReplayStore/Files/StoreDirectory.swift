@@ -119,7 +119,7 @@ package final class StoreDirectory: Sendable {
     /// Whether the last process that wrote to the store closed it cleanly; also true if the LOCK file does not say.
     package var wasClosed: Bool { held.withLock { $0.lock?.wasClosed ?? false } }
     /// Whether the LOCK file explicitly records that the last process closed the store cleanly.
-    var recordsCleanShutdown: Bool { held.withLock { $0.lock?.saysClosed ?? false } }
+    var recordsCleanShutdown: Bool { held.withLock { $0.lock?.wasClosedCleanly ?? false } }
 
     /// Whether this process created the directory's LOCK file.
     package var isLockNew: Bool { held.withLock { $0.lock?.isNew ?? false } }
@@ -133,7 +133,7 @@ package final class StoreDirectory: Sendable {
     ///   `invalidConfiguration` for a symbolic link.
     package func lockDataFile(_ data: String) throws(HoldfastError) {
         // If this process waited for the store through `StoreReservation`, it already holds the data file's lock.
-        if let own = held.withLock({ $0.data?.identity }), !FileSystem.hasLeft(data, own) { return }
+        if let own = held.withLock({ $0.data?.identity }), !FileSystem.isRemovedOrReplaced(data, own) { return }
         let attempt: FileLock.Attempt
         do throws(SystemError) {
             attempt = try FileLock.attempt(data, beside: data)
@@ -174,12 +174,12 @@ package final class StoreDirectory: Sendable {
     /// Notes in the LOCK file that the directory has a complete store.
     package func recordStoreExists() throws(HoldfastError) {
         guard let lock = held.withLock({ $0.lock }) else { return }
-        try system { () throws(SystemError) in try lock.noteStore() }
+        try system { () throws(SystemError) in try lock.recordStoreExists() }
         FaultPoint.reach(.storeNote)
     }
 
     /// Records a clean shutdown in the LOCK file, so that the next open does not have to verify every leaf.
-    package func recordCleanShutdown() { held.withLock { try? $0.lock?.noteClosed() } }
+    package func recordCleanShutdown() { held.withLock { try? $0.lock?.recordCleanClose() } }
 
     /// Restores the LOCK file's record of a clean shutdown, which locking has erased, if the store was not changed.
     package func restoreShutdownRecord() { if recordsCleanShutdown { recordCleanShutdown() } }

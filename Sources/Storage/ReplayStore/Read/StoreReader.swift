@@ -136,7 +136,7 @@ package final class StoreReader {
         let end = clock() + readMilliseconds
         let isLate = { clock() >= end }
         let (meta, memtable) = try newestCommit(data, isComplete: isComplete, isLate: isLate) {
-            place.hold($0.transaction)
+            place.pin($0.transaction)
         }
         // Check every page, because a damaged page can hide rows, and a copy would lack them without any sign.
         try DataFile.verify(data, meta, .trees)
@@ -198,7 +198,7 @@ package final class StoreReader {
         for _ in 0..<2 {
             let isElsewhere = try system { () throws(SystemError) in
                 let isHeld = try FileLock.isHeld(data)
-                let user = try DirectoryLock.user(of: path)
+                let user = try DirectoryLock.exclusiveHolder(of: path)
                 return isHeld && user == nil
             }
             guard isElsewhere else { return }
@@ -261,7 +261,7 @@ package final class StoreReader {
     /// Returns the compact copy that has replaced `old`, since later commits go there; `old` itself if there is none.
     private func currentFile(replacing old: PageFile) throws(HoldfastError) -> PageFile {
         let data = path + "/" + file
-        guard let storeID, let identity = try? old.file.identity(), FileSystem.hasLeft(data, identity),
+        guard let storeID, let identity = try? old.file.identity(), FileSystem.isRemovedOrReplaced(data, identity),
             FileSystem.exists(data)
         else { return old }
         let new = try DataFile.inspect(data)

@@ -44,7 +44,7 @@ package struct StoreView: RowReader, ~Copyable {
         let directory = FileSystem.parent(of: snapshot.file.file.path)
         let hasWriter = try system { () throws(SystemError) in
             guard !isLocked else { return false }
-            return try DirectoryLock.user(of: directory) != nil
+            return try DirectoryLock.exclusiveHolder(of: directory) != nil
         }
         return try open(try JournalRecords.replay(note, in: directory, besideWriter: hasWriter).memtable)
     }

@@ -72,7 +72,7 @@ struct Checkpoint: ~Copyable {
 
     private mutating func write(_ changes: Memtable.Changes, _ table: Table) throws(LMDBError) {
         let database = try openOrCreateDatabase(table)
-        if changes.isCleared { try lmdb.empty(database) }
+        if changes.isCleared { try lmdb.removeAll(in: database) }
         for key in changes.deletedFromFront { try lmdb.deleteFirst(key, in: database) }
         for pair in changes.rows {
             if let value = pair.value {

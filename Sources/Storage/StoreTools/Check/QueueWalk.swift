@@ -181,7 +181,7 @@ struct QueueWalk {
         let (header, first) = (block.header, block.header.firstPosition)
         if header.isCompressed {
             let frame = block.bytes.span.extracting(header.size..<(header.size + header.frameLength))
-            if let oddity = FrameCodec.oddity(of: frame) {
+            if let oddity = FrameCodec.unexpectedFeature(of: frame) {
                 addFinding(
                     "block",
                     "The block at position \(first) has \(oddity).",

@@ -194,7 +194,7 @@ package final class StoreBuilder {
         FaultPoint.reach(.buildCompleteAgain)
         try sync()
         try system { () throws(SystemError) in try FileSystem.syncDirectory(self.path) }
-        try system { () throws(SystemError) in try FileSystem.syncName(of: self.path) }
+        try system { () throws(SystemError) in try FileSystem.syncDirectoryEntry(of: self.path) }
         FaultPoint.reach(.buildNamesSync)
         try destination?.release()
     }

@@ -61,7 +61,7 @@ package enum StoreCompact {
 
     /// The rows that every change of a queue or of the failover state alters; nil if a process has the store open.
     private static func stateIfClosed(of path: String) -> [[[UInt8]: [UInt8]]]? {
-        guard (try? DirectoryLock.user(of: path)) == .some(nil) else { return nil }
+        guard (try? DirectoryLock.exclusiveHolder(of: path)) == .some(nil) else { return nil }
         return try? StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in
             [try view.rows(of: .regions), try view.controllerRows()]
         }

@@ -134,7 +134,7 @@ final class StoreDestination {
     private static func isUnfinished(_ path: String, _ names: [String]) -> Bool {
         let own: Set<String> = ["LOCK", DataFile.name, "lock.mdb", DataFile.reserveName]
         guard names.contains(DataFile.name), names.allSatisfy(own.contains),
-            (try? DirectoryLock.user(of: path)) == .some(nil)
+            (try? DirectoryLock.exclusiveHolder(of: path)) == .some(nil)
         else { return false }
         do throws(HoldfastError) {
             _ = try StoreReader.open(path)

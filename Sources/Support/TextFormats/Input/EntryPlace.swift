@@ -13,7 +13,7 @@ package struct EntryPlace {
         var scanner = JSONScanner(object.text.span)
         var (region, position, time): (RegionID?, UInt64?, UInt64?) = (nil, nil, nil)
         scanner.skipSpace()
-        guard scanner.take(UInt8(ascii: "{")) else { return nil }
+        guard scanner.consume(UInt8(ascii: "{")) else { return nil }
         do throws(JSONError) {
             var isFirst = true
             while let name = try scanner.name(isFirst: isFirst) {

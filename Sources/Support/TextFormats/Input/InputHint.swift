@@ -3,7 +3,7 @@ package enum InputHint {
     /// Returns an error that names the probable mistake, such as CSV or single quotes; nil to use the parser's error.
     package static func fault(_ object: InputObject) -> MalformedLine? {
         let text = object.text
-        if let place = invalidPlace(text) { return notUTF8(object, text.startIndex + place) }
+        if let place = firstInvalidOffset(text) { return notUTF8(object, text.startIndex + place) }
         guard let first = text.first(where: { $0 > 0x20 }) else { return nil }
         switch first {
         case UInt8(ascii: "{"):
@@ -37,7 +37,7 @@ package enum InputHint {
     }
 
     /// The offset of the first byte that is 0 or not valid UTF-8.
-    private static func invalidPlace(_ text: ArraySlice<UInt8>) -> Int? {
+    private static func firstInvalidOffset(_ text: ArraySlice<UInt8>) -> Int? {
         let zero = text.firstIndex(of: 0).map { $0 - text.startIndex }
         do throws(UTF8.ValidationError) {
             _ = try UTF8Span(validating: text.span)

@@ -57,7 +57,7 @@ struct ObjectScan {
 
     /// Discards the scanned part of an object that exceeds the length limit, and treats the remainder as an invalid
     /// object whose end is still to be found.
-    mutating func passOver() { (start, phase, isBroken) = (index, .broken, true) }
+    mutating func discardOversized() { (start, phase, isBroken) = (index, .broken, true) }
 
     /// Scans the available bytes; returns true when the end of the object is found.
     mutating func run(_ bytes: Span<UInt8>, _ around: InputContext) -> Bool {
@@ -65,8 +65,8 @@ struct ObjectScan {
             let isFound =
                 switch phase {
                 case .object: scan(bytes, around)
-                case .follow: follow(bytes[index], around)
-                case .broken: skip(bytes[index], around)
+                case .follow: confirmsEnd(bytes[index], around)
+                case .broken: skipInvalid(bytes[index], around)
                 }
             if isFound { return true }
         }
@@ -89,7 +89,7 @@ struct ObjectScan {
     }
 
     /// Marks the object as invalid, and starts searching for its end; always returns false, for "not found yet".
-    private mutating func breakHere() -> Bool {
+    private mutating func markInvalid() -> Bool {
         (phase, isBroken) = (.broken, true)
         return false
     }
@@ -108,7 +108,7 @@ struct ObjectScan {
             let byte = bytes[place]
             index = place
             if isInText {
-                guard !around.isLineEnd(byte) else { return breakHere() }
+                guard !around.isLineEnd(byte) else { return markInvalid() }
                 isInText = isEscaped || byte != UInt8(ascii: "\"")
                 isEscaped = !isEscaped && byte == UInt8(ascii: "\\")
                 place += 1
@@ -120,8 +120,8 @@ struct ObjectScan {
                     // only after `{`, `[`, `,` or `:`, so a first line that ends otherwise was truncated.
                     guard
                         line > firstLine || around.areCommands && depth == 1 && last == UInt8(ascii: "{")
-                            || !around.areCommands && Self.isOpen(last)
-                    else { return breakHere() }
+                            || !around.areCommands && Self.canPrecedeValue(last)
+                    else { return markInvalid() }
                     beginLine()
                 }
                 place += 1
@@ -129,7 +129,7 @@ struct ObjectScan {
             }
             if isLineStart {
                 isLineStart = false
-                guard goesOn(with: byte) else {
+                guard canContinue(with: byte) else {
                     isBroken = true
                     place = lineStart
                     return found(lineStart - 1, next: lineStart)
@@ -137,14 +137,14 @@ struct ObjectScan {
             }
             switch byte {
             case UInt8(ascii: "\""):
-                guard Self.isOpen(last) else { return breakHere() }
+                guard Self.canPrecedeValue(last) else { return markInvalid() }
                 isInText = true
             case UInt8(ascii: "{"), UInt8(ascii: "["): depth += 1
             case UInt8(ascii: "}"), UInt8(ascii: "]"): depth -= 1
             case UInt8(ascii: ","), UInt8(ascii: ":"): break
             default:
                 // A word after a string means that the string contains an unescaped quote.
-                guard last != UInt8(ascii: "\"") else { return breakHere() }
+                guard last != UInt8(ascii: "\"") else { return markInvalid() }
                 while place + 1 < bytes.count, (0x2D...0x39).contains(bytes[place + 1]) { place += 1 }
             }
             last = byte
@@ -163,16 +163,16 @@ struct ObjectScan {
     }
 
     /// Whether `byte` is `,`, `:`, `{` or `[`, after which a value or a field name can begin.
-    private static func isOpen(_ byte: UInt8) -> Bool {
+    private static func canPrecedeValue(_ byte: UInt8) -> Bool {
         byte == UInt8(ascii: ",") || byte == UInt8(ascii: ":") || byte == UInt8(ascii: "{") || byte == UInt8(ascii: "[")
     }
 
     /// Whether the object can continue with a line that starts with `byte`.
-    private func goesOn(with byte: UInt8) -> Bool {
+    private func canContinue(with byte: UInt8) -> Bool {
         let wantsValue =
             last == UInt8(ascii: ":") || last == UInt8(ascii: "[") || last == UInt8(ascii: ",") && depth > 1
         return switch byte {
-        case UInt8(ascii: "\""): Self.isOpen(last)
+        case UInt8(ascii: "\""): Self.canPrecedeValue(last)
         case UInt8(ascii: "{"), UInt8(ascii: "["): wantsValue && isInside
         case UInt8(ascii: "}"), UInt8(ascii: ","), UInt8(ascii: ":"): true
         case UInt8(ascii: "]"): depth > 1
@@ -185,7 +185,7 @@ struct ObjectScan {
     private var isInside: Bool { index - lineStart > column }
 
     /// Checks one byte after the object's closing brace; returns true if it confirms that the object has ended.
-    private mutating func follow(_ byte: UInt8, _ around: InputContext) -> Bool {
+    private mutating func confirmsEnd(_ byte: UInt8, _ around: InputContext) -> Bool {
         if around.isLineEnd(byte) {
             endsLine = true
             return true
@@ -198,11 +198,11 @@ struct ObjectScan {
         case UInt8(ascii: "{"), UInt8(ascii: "["), 0x1E: if !around.areCommands { return true }
         default: break
         }
-        return breakHere()
+        return markInvalid()
     }
 
     /// Searches for the end of an invalid object.
-    private mutating func skip(_ byte: UInt8, _ around: InputContext) -> Bool {
+    private mutating func skipInvalid(_ byte: UInt8, _ around: InputContext) -> Bool {
         if isLineStart, byte > 0x20 || byte == 0x1E {
             isLineStart = false
             if !isInside {

@@ -41,7 +41,7 @@ package struct ObjectSplitter {
     }
 
     /// Adds the next piece of the input; an empty one marks its end.
-    package mutating func take(_ piece: [UInt8]) throws(ForeignInput) {
+    package mutating func feed(_ piece: [UInt8]) throws(ForeignInput) {
         isAtEnd = piece.isEmpty
         var text = try decoder.decode(piece)
         if !hasLineEnd { findLineEnd(&text) }
@@ -73,14 +73,14 @@ package struct ObjectSplitter {
         guard var scan else { return nil }
         if !scan.run(bytes.span, around) {
             guard isAtEnd else {
-                if scan.index - scan.start > (isRest ? 1 << 20 : lengthMax) { return part(scan) }
+                if scan.index - scan.start > (isRest ? 1 << 20 : lengthMax) { return oversizedFragment(scan) }
                 self.scan = scan
                 return nil
             }
             scan.finish(bytes.count)
         }
         self.scan = nil
-        return whole(scan)
+        return completeObject(scan)
     }
 
     /// The text so far of the object for which ``next()`` needs more input.
@@ -96,29 +96,29 @@ package struct ObjectSplitter {
     }
 
     /// Returns the fragment scanned so far of an object that exceeds `lengthMax`, so that its bytes can be released.
-    private mutating func part(_ scan: ObjectScan) -> InputObject {
+    private mutating func oversizedFragment(_ scan: ObjectScan) -> InputObject {
         fault = "the object is longer than \(lengthMax) bytes"
         var object = object(bytes[scan.start..<scan.index], scan)
         object.hasRest = true
         isRest = true
         var next = scan
-        next.passOver()
+        next.discardOversized()
         self.scan = next
         return object
     }
 
-    private mutating func whole(_ scan: ObjectScan) -> InputObject {
+    private mutating func completeObject(_ scan: ObjectScan) -> InputObject {
         var (end, next) = (scan.end, scan.index)
         (line, lineStart) = (scan.line, scan.lineStart)
         let isInArray = place != .outside
-        if scan.isBroken, isInArray { (end, next) = withoutMarks(scan.start, end, next) }
+        if scan.isBroken, isInArray { (end, next) = trimmingArrayPunctuation(scan.start, end, next) }
         let text = bytes[scan.start..<max(scan.start, end)]
         var object = object(text, scan)
         let endsBefore = end < lineStart
         let ownLine = endsBefore ? line - 1 : line
         object.isAlone =
             !isInArray && (scan.endsLine || endsBefore) && lastLine < scan.firstLine && ownLine == scan.firstLine
-        object.hidesOthers = scan.isBroken && isInArray && Self.hasOthers(text)
+        object.hidesOthers = scan.isBroken && isInArray && Self.containsObjectBoundary(text)
         lastLine = ownLine
         if isInArray { place = scan.isBroken ? .broken : .object }
         (index, fault, isRest) = (next, nil, false)
@@ -128,7 +128,7 @@ package struct ObjectSplitter {
     /// Shortens an invalid object in an array by a trailing comma or closing bracket, which belongs to the array.
     ///
     /// Returns the offset of the object's end, and the offset at which scanning continues.
-    private func withoutMarks(_ start: Int, _ end: Int, _ next: Int) -> (Int, Int) {
+    private func trimmingArrayPunctuation(_ start: Int, _ end: Int, _ next: Int) -> (Int, Int) {
         func last(before end: Int) -> Int? { bytes[start..<end].lastIndex { $0 > 0x20 } }
         guard let mark = last(before: max(start, end)), mark > start else { return (end, next) }
         let isComma = bytes[mark] == UInt8(ascii: ",")
@@ -137,7 +137,7 @@ package struct ObjectSplitter {
     }
 
     /// Whether the text has a closing brace, a comma and an opening brace in a row, as between the objects of an array.
-    private static func hasOthers(_ text: ArraySlice<UInt8>) -> Bool {
+    private static func containsObjectBoundary(_ text: ArraySlice<UInt8>) -> Bool {
         var (before, last): (UInt8, UInt8) = (0, 0)
         for byte in text where byte > 0x20 {
             if before == UInt8(ascii: "}"), last == UInt8(ascii: ","), byte == UInt8(ascii: "{") { return true }
@@ -156,7 +156,7 @@ package struct ObjectSplitter {
             case 0x20, 0x09, 0x0A, 0x0D, 0x1E:
                 index += 1
                 if around.isLineEnd(byte) { (line, lineStart) = (line + 1, index) }
-            case 0xEF where isMark():
+            case 0xEF where isAtByteOrderMark():
                 guard index + 3 <= bytes.count else { return nil }
                 index += 3
                 if lineStart == index - 3 { lineStart = index }
@@ -173,7 +173,7 @@ package struct ObjectSplitter {
                 let isTrailing = place == .comma
                 place = .outside
                 index += 1
-                if isTrailing { return lone("unexpected comma before the closing bracket of the array") }
+                if isTrailing { return syntaxError("unexpected comma before the closing bracket of the array") }
             case UInt8(ascii: "{"):
                 if place == .object, let fault = leaveArray() { return fault }
                 return begin(isObject: true)
@@ -183,7 +183,7 @@ package struct ObjectSplitter {
         guard isAtEnd, place != .outside else { return nil }
         place = .outside
         guard !around.areCommands else { return nil }
-        return lone("the array that starts in line \(arrayLine) is not closed, so the input may be truncated")
+        return syntaxError("the array that starts in line \(arrayLine) is not closed, so the input may be truncated")
     }
 
     /// Handles an object in an array that is not separated from the previous object by a comma.
@@ -197,7 +197,7 @@ package struct ObjectSplitter {
             return nil
         }
         place = .outside
-        return around.areCommands ? nil : lone(said)
+        return around.areCommands ? nil : syntaxError(said)
     }
 
     private mutating func begin(isObject: Bool) -> InputObject? {
@@ -207,12 +207,12 @@ package struct ObjectSplitter {
     }
 
     /// Creates an `InputObject` without text, to report a syntax error between objects, such as an unclosed array.
-    private func lone(_ fault: String) -> InputObject {
+    private func syntaxError(_ fault: String) -> InputObject {
         InputObject(text: [], line: line, number: number, fault: fault)
     }
 
     /// Whether a byte order mark comes next, or the beginning of an incomplete one.
-    private func isMark() -> Bool {
+    private func isAtByteOrderMark() -> Bool {
         let mark = bytes[index...].prefix(3)
         return [0xEF, 0xBB, 0xBF].starts(with: mark) && (mark.count == 3 || !isAtEnd)
     }

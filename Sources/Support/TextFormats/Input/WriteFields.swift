@@ -34,7 +34,7 @@ package struct WriteFields {
     private mutating func read(_ text: Span<UInt8>, column: Int, _ before: RegionID?) throws(JSONError) {
         var scanner = JSONScanner(text, column: column)
         scanner.skipSpace()
-        guard scanner.take(UInt8(ascii: "{")) else {
+        guard scanner.consume(UInt8(ascii: "{")) else {
             var reader = JSONReader(scanner)
             _ = try reader.document()
             throw JSONError("it is not a JSON object")
@@ -44,9 +44,9 @@ package struct WriteFields {
             guard let name = try scanner.writeName(text) else { throw WriteName.unknown(try scanner.bytes(of: text)) }
             guard seen & name.bit == 0 else { throw scanner.error("duplicate name") }
             seen |= name.bit
-            if !scanner.takeNull() { try read(name, before, &scanner) }
+            if !scanner.consumeNull() { try read(name, before, &scanner) }
         }
-        try scanner.end()
+        try scanner.expectEnd()
     }
 
     private mutating func read(
@@ -78,11 +78,11 @@ package struct WriteFields {
             guard let milliseconds = number.signed else { throw Self.fault(name, "not a whole number of milliseconds") }
             timestamp = Timestamp(milliseconds: milliseconds)
         case .key, .keyBase64, .keyHex:
-            try Self.read(name, into: &key, "key", OutstandingWrite.keySizeMax, &scanner)
+            try Self.readBytes(name, into: &key, what: "key", max: OutstandingWrite.keySizeMax, from: &scanner)
         case .value, .valueBase64, .valueHex:
-            try Self.read(name, into: &value, "value", OutstandingWrite.valueSizeMax, &scanner)
+            try Self.readBytes(name, into: &value, what: "value", max: OutstandingWrite.valueSizeMax, from: &scanner)
         case .clock, .clockBase64, .clockHex:
-            try Self.read(name, into: &clock, "clock", OutstandingWrite.clockSizeMax, &scanner)
+            try Self.readBytes(name, into: &clock, what: "clock", max: OutstandingWrite.clockSizeMax, from: &scanner)
         case .position: position = try Self.anyNumber(&scanner).flatMap { $0.isNegative ? nil : $0.magnitude }
         case .enqueuedAtMs: enqueuedAt = try Self.anyNumber(&scanner)?.signed.map { Timestamp(milliseconds: $0) }
         case .region, .cause, .attempts, .parkedAtMs, .reason: try scanner.skipValue()
@@ -109,12 +109,12 @@ package struct WriteFields {
     }
 
     /// Decodes bytes that are written as a string, in base64 or in hexadecimal.
-    private static func read(
+    private static func readBytes(
         _ name: WriteName,
         into field: inout [UInt8]?,
-        _ what: String,
-        _ max: Int,
-        _ scanner: inout JSONScanner
+        what: String,
+        max: Int,
+        from scanner: inout JSONScanner
     ) throws(JSONError) {
         guard field == nil else { throw JSONError("\"\(what)\" is given in two forms") }
         var bytes = try text(name, &scanner)

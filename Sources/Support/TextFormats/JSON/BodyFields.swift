@@ -16,7 +16,7 @@ package struct BodyFields {
     }
 
     /// Whether the body has this field, even if its value is null.
-    package func names(_ name: String) -> Bool { members[name] != nil }
+    package func contains(_ name: String) -> Bool { members[name] != nil }
 
     /// The value of a field; nil if it is missing or null.
     package func read<Value>(_ name: String, _ value: (JSON) -> Value?, _ what: String) throws(JSONError) -> Value? {

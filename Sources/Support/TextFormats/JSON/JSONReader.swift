@@ -21,7 +21,7 @@ struct JSONReader: ~Escapable {
     /// Parses the text as a single value.
     mutating func document() throws(JSONError) -> JSON {
         let value = try value()
-        try scanner.end()
+        try scanner.expectEnd()
         return value
     }
 
@@ -37,9 +37,9 @@ struct JSONReader: ~Escapable {
         case let byte? where byte == UInt8(ascii: "-") || (0x30...0x39).contains(byte): return try number()
         case nil: throw scanner.error("the text ends instead of a value")
         default:
-            if scanner.take(word: "true") { return .bool(true) }
-            if scanner.take(word: "false") { return .bool(false) }
-            if scanner.takeNull() { return .null }
+            if scanner.consume(word: "true") { return .bool(true) }
+            if scanner.consume(word: "false") { return .bool(false) }
+            if scanner.consumeNull() { return .null }
             if let word = scanner.takeForeignWord() {
                 throw scanner.error(
                     "unexpected \(word), which is not a JSON value,"
@@ -54,7 +54,7 @@ struct JSONReader: ~Escapable {
     }
 
     private mutating func object(depth: Int) throws(JSONError) -> JSON {
-        _ = scanner.take(UInt8(ascii: "{"))
+        _ = scanner.consume(UInt8(ascii: "{"))
         var members: [(String, JSON)] = []
         var names: Set<String> = []
         while let text = try scanner.name(isFirst: members.isEmpty) {
@@ -66,15 +66,17 @@ struct JSONReader: ~Escapable {
     }
 
     private mutating func array(depth: Int) throws(JSONError) -> JSON {
-        _ = scanner.take(UInt8(ascii: "["))
+        _ = scanner.consume(UInt8(ascii: "["))
         var values: [JSON] = []
         scanner.skipSpace()
-        if scanner.take(UInt8(ascii: "]")) { return .array([]) }
+        if scanner.consume(UInt8(ascii: "]")) { return .array([]) }
         while true {
             values.append(try value(depth: depth + 1))
             scanner.skipSpace()
-            if scanner.take(UInt8(ascii: "]")) { return .array(values) }
-            guard scanner.take(UInt8(ascii: ",")) else { throw scanner.error("expected a comma or a closing bracket") }
+            if scanner.consume(UInt8(ascii: "]")) { return .array(values) }
+            guard scanner.consume(UInt8(ascii: ",")) else {
+                throw scanner.error("expected a comma or a closing bracket")
+            }
         }
     }
 

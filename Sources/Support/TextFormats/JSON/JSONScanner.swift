@@ -39,13 +39,13 @@ struct JSONScanner: ~Escapable {
         }
     }
 
-    mutating func take(_ byte: UInt8) -> Bool {
+    mutating func consume(_ byte: UInt8) -> Bool {
         guard next == byte else { return false }
         index += 1
         return true
     }
 
-    mutating func take(word: String) -> Bool {
+    mutating func consume(word: String) -> Bool {
         let word = Array(word.utf8)
         guard bytes.count - index >= word.count else { return false }
         for place in word.indices where bytes[index + place] != word[place] { return false }
@@ -53,10 +53,9 @@ struct JSONScanner: ~Escapable {
         return true
     }
 
-    mutating func takeNull() -> Bool { next == UInt8(ascii: "n") && take(word: "null") }
+    mutating func consumeNull() -> Bool { next == UInt8(ascii: "n") && consume(word: "null") }
 
-    /// Throws if anything follows the value.
-    mutating func end() throws(JSONError) {
+    mutating func expectEnd() throws(JSONError) {
         skipSpace()
         guard index < bytes.count else { return }
         let isComma = bytes[index] == UInt8(ascii: ",")
@@ -80,7 +79,7 @@ struct JSONScanner: ~Escapable {
     /// Reads a literal that other languages allow but JSON does not, such as `NaN`.
     mutating func takeForeignWord() -> String? {
         let words = ["NaN", "nan", "Infinity", "-Infinity", "-inf", "inf", "None", "undefined", "NULL"]
-        return words.first { take(word: $0) }
+        return words.first { consume(word: $0) }
     }
 
     /// Reads the name of an object's next field, up to its value; returns nil at the object's end.
@@ -88,9 +87,9 @@ struct JSONScanner: ~Escapable {
     /// The opening brace must have been read before.
     mutating func name(isFirst: Bool) throws(JSONError) -> Text? {
         skipSpace()
-        if take(UInt8(ascii: "}")) { return nil }
+        if consume(UInt8(ascii: "}")) { return nil }
         if !isFirst {
-            guard take(UInt8(ascii: ",")) else { throw error("expected a comma or a closing brace") }
+            guard consume(UInt8(ascii: ",")) else { throw error("expected a comma or a closing brace") }
             skipSpace()
             guard next != UInt8(ascii: "}") else {
                 throw error("unexpected comma before the closing brace")
@@ -99,7 +98,7 @@ struct JSONScanner: ~Escapable {
         guard next == UInt8(ascii: "\"") else { throw error("expected a name in quotes") }
         let name = try text()
         skipSpace()
-        guard take(UInt8(ascii: ":")) else { throw error("expected a colon") }
+        guard consume(UInt8(ascii: ":")) else { throw error("expected a colon") }
         skipSpace()
         return name
     }
@@ -173,7 +172,7 @@ struct JSONScanner: ~Escapable {
         case UInt8(ascii: "t"): text.append(0x09)
         case UInt8(ascii: "u"):
             var code = UInt32(try hexadecimal())
-            if code >= 0xD800, code < 0xDC00, take(UInt8(ascii: "\\")), take(UInt8(ascii: "u")) {
+            if code >= 0xD800, code < 0xDC00, consume(UInt8(ascii: "\\")), consume(UInt8(ascii: "u")) {
                 let low = UInt32(try hexadecimal())
                 guard low >= 0xDC00, low < 0xE000 else {
                     throw error("incomplete surrogate pair just before the character")
@@ -209,12 +208,12 @@ struct JSONScanner: ~Escapable {
     /// Reads a number, and returns its range.
     mutating func number() throws(JSONError) -> Range<Int> {
         let start = index
-        _ = take(UInt8(ascii: "-"))
+        _ = consume(UInt8(ascii: "-"))
         // A leading zero must be the only digit before the point.
-        if !take(UInt8(ascii: "0")) { try digits() }
-        if take(UInt8(ascii: ".")) { try digits() }
-        if take(UInt8(ascii: "e")) || take(UInt8(ascii: "E")) {
-            if !take(UInt8(ascii: "+")) { _ = take(UInt8(ascii: "-")) }
+        if !consume(UInt8(ascii: "0")) { try digits() }
+        if consume(UInt8(ascii: ".")) { try digits() }
+        if consume(UInt8(ascii: "e")) || consume(UInt8(ascii: "E")) {
+            if !consume(UInt8(ascii: "+")) { _ = consume(UInt8(ascii: "-")) }
             try digits()
         }
         return start..<index

@@ -33,7 +33,7 @@ struct WaitOption: ParsableArguments {
     static func patience(with store: String) -> LockWait {
         LockWait(milliseconds: UInt64(milliseconds)) {
             guard HoldfastTool.takesText else { return }
-            let user = try? DirectoryLock.user(of: store)
+            let user = try? DirectoryLock.exclusiveHolder(of: store)
             let who =
                 user.map { "its LOCK was last written by \(Advice.owner($0))" }
                 ?? "other processes hold a read lock on it"

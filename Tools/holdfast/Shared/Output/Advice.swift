@@ -22,7 +22,7 @@ extension HoldfastError {
             "rm \(shellQuoted("\(path)/\(field ?? "")"))"
         case .alreadyExists where reason == .unfinishedStore: "rm -r \(store)"
         // Suggest removing an incomplete store only if no process is still writing it.
-        case .incomplete where (try? DirectoryLock.user(of: path)) == .some(nil): "rm -r \(store)"
+        case .incomplete where (try? DirectoryLock.exclusiveHolder(of: path)) == .some(nil): "rm -r \(store)"
         case .unknownRegion, .illegalTransition, .noSecondaryAvailable, .staleEpoch: "holdfast region status \(store)"
         // Suggest no check after `recover` has failed, because `recover` has already read every page.
         case .damaged where HoldfastTool.subcommand == "recover": nil

@@ -10,7 +10,7 @@ enum LastShutdown {
         // LOCK is not synced, so it can describe an earlier process after a power failure.
         if FileSystem.exists(store + "/journal.0") {
             self = .unclean
-        } else if DirectoryLock.saysClosed(in: store) {
+        } else if DirectoryLock.wasClosedCleanly(in: store) {
             self = .clean
         } else {
             self = DirectoryLock.hadStore(in: store) ? .unclean : .unknown

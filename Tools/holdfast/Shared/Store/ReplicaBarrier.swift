@@ -52,7 +52,7 @@ extension StoreLocation {
     var isReplica: Bool { socket != store }
 
     func updateFiles(within milliseconds: Int64) -> Staleness? {
-        guard isReplica, (try? DirectoryLock.user(of: store)) != nil else { return nil }
+        guard isReplica, (try? DirectoryLock.exclusiveHolder(of: store)) != nil else { return nil }
         do throws(HoldfastError) {
             guard let client = try connect(within: milliseconds) else {
                 return Staleness(

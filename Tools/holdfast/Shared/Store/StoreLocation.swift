@@ -47,7 +47,9 @@ struct StoreLocation: Sendable {
     }
 
     /// The process that has the store open for writing; nil if there is none.
-    func owner() throws -> String? { isRemote ? try RemoteNode(store).owner() : try DirectoryLock.user(of: store) }
+    func owner() throws -> String? {
+        isRemote ? try RemoteNode(store).owner() : try DirectoryLock.exclusiveHolder(of: store)
+    }
 
     /// Connects to the service that has the store open; nil if none listens.
     func connect(within milliseconds: Int64) throws(HoldfastError) -> (any ServiceConnection)? {
