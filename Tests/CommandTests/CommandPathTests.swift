@@ -30,7 +30,7 @@ import Testing
         for command in commands where command != "'holdfast diff'" {
             // The code that makes the message inserts the path.
             if command.contains(#"\(path)"#) { continue }
-            let named = Advice.naming("/a place/store/", "Run \(command).")
+            let named = Advice.insertingPath("/a place/store/", "Run \(command).")
             #expect(named.contains("'/a place/store"), "\(command): \(named)")
             #expect(!named.contains(#/\b(STORE|NEW|REGION|DIR)\b/#), "\(command): \(named)")
             #expect(!named.contains("store/-"), "\(command): \(named)")

@@ -18,10 +18,10 @@ import Testing
     @Test("rates are the changes of a queue's counters, divided by the time between two reads") func rates() throws {
         let rate = try #require(QueueRate(statistics(100, 20), statistics(400, 620), nanoseconds: 2_000_000_000))
         #expect(rate == QueueRate(incoming: 150, outgoing: 300))
-        #expect(rate.outlook(300) == .drained(seconds: 2))
-        #expect(rate.outlook(0) == .empty)
-        #expect(QueueRate(incoming: 2, outgoing: 1).outlook(5) == .grows)
-        #expect(QueueRate(incoming: 0, outgoing: 0).outlook(5) == .stands)
+        #expect(rate.drainForecast(300) == .drained(seconds: 2))
+        #expect(rate.drainForecast(0) == .empty)
+        #expect(QueueRate(incoming: 2, outgoing: 1).drainForecast(5) == .grows)
+        #expect(QueueRate(incoming: 0, outgoing: 0).drainForecast(5) == .stands)
     }
 
     @Test("there is no rate between two different queues, or if a counter or the time does not advance") func none() {

@@ -186,7 +186,7 @@ enum TextTargets {
                 var answered = 0
                 let run = ScenarioRun()
                 for object in objects(input, pieces: 1 << 20, areCommands: true) {
-                    let answer = try await run.answer(to: object)
+                    let answer = try await run.respond(to: object)
                     guard let members = answer.members, members.count == 1 else { throw Broken("no answer") }
                     if members["ok"] != nil { answered += 1 }
                 }

@@ -60,10 +60,10 @@ final class AppendCommits {
 
     /// Creates the pipeline, which passes each exported queue entry that a region deduplicates to `onDuplicateEntry`.
     init(
-        _ call: AppendCall,
-        _ store: AppendStore,
-        _ running: Running,
-        _ order: AppendOrder?,
+        call: AppendCall,
+        store: AppendStore,
+        running: Running,
+        order: AppendOrder?,
         onDuplicateEntry: @escaping (InputObject) -> Void
     ) {
         (self.call, self.store, self.running, self.onDuplicateEntry) = (call, store, running, onDuplicateEntry)
@@ -93,8 +93,8 @@ final class AppendCommits {
 
     /// Adds a write to the batch that is being filled.
     ///
-    /// The input `object` is retained until the commit if `keepsText` is true, or if the `decoder` that has just read it
-    /// says that it is an exported queue entry.
+    /// The input `object` is retained until the commit if `keepsText` is true, or if the `decoder` that has just read
+    /// it says that it is an exported queue entry.
     func add(_ write: InputWrite, _ object: InputObject, _ decoder: InputWrites, keepsText: Bool) {
         if count == 0 { begunAt = System.elapsedMilliseconds }
         let (isEntry, old) = (decoder.wasEntry, AppendOrder.oldWrite(write, object, decoder))
@@ -122,7 +122,7 @@ final class AppendCommits {
     func submit() async throws {
         try await finish()
         guard count > 0 else { return }
-        let access = try await store.opened()
+        let access = try await store.openIfNeeded()
         try await order?.check(batch.old, in: access, progress: progressText)
         if batch.old.contains(where: \.isEntry) {
             // Without a source, a later retry or move would take the new positions for the order of these writes. The
@@ -204,12 +204,12 @@ struct AppendCall: Sendable {
                 : " Continue with only the input after them: these writes have no identity, and would be queued twice."
             throw failure
         } catch let error as HoldfastError {
-            throw named(error.at(StoreLocation(store.path).store), places, areNew: !batch.new.isEmpty)
+            throw withInputLines(error.at(StoreLocation(store.path).store), places, areNew: !batch.new.isEmpty)
         }
     }
 
     /// Rewrites the error so that it refers to input lines instead of indices in the append call.
-    private func named(_ error: HoldfastError, _ places: [InputPlace], areNew: Bool) -> HoldfastError {
+    private func withInputLines(_ error: HoldfastError, _ places: [InputPlace], areNew: Bool) -> HoldfastError {
         guard let first = places.first, let last = places.last else { return error }
         let those = first == last ? "\(first.name) was not" : "None of \(Self.range(first, last).lowercased()) was"
         let before = first.line > 1 ? "; the earlier lines are queued" : ""

@@ -41,7 +41,9 @@ final class AppendRun {
         store = AppendStore(command.argument.path, interruption)
         let call = AppendCall(regions: command.regions, ifEpoch: command.epoch.ifEpoch, printsAcks: command.printAcks)
         order = command.asNew && !command.force ? AppendOrder(command.regions) : nil
-        commits = AppendCommits(call, store, running, order) { [unqueued] in unqueued.add($0) }
+        commits = AppendCommits(call: call, store: store, running: running, order: order) { [unqueued] in
+            unqueued.add($0)
+        }
     }
 
     func run() async throws -> Outcome {
@@ -49,10 +51,10 @@ final class AppendRun {
         do {
             // If the input is a pipe, check the regions through a read-only view. The producer may be a `drain` of the
             // same store, which holds the write lock until its output has been read.
-            let state = isStream ? try command.argument.openReader().state() : try await store.opened().state()
+            let state = isStream ? try command.argument.openReader().state() : try await store.openIfNeeded().state()
             for region in command.regions { try state.check(region, command.argument.store) }
             if let file = command.file, source.size != nil {
-                try await order?.check(file: file, in: try await store.opened())
+                try await order?.check(file: file, in: try await store.openIfNeeded())
             }
             malformed = try await appendAll()
         } catch {
@@ -94,7 +96,7 @@ final class AppendRun {
                 }
                 commits.add(write, object, decoder, keepsText: isStream)
                 read += 1
-                progress.note(read, done: source.bytesRead)
+                progress.update(read, done: source.bytesRead)
                 guard commits.count == batch else { continue }
                 skipped.report()
                 try checkSignal()
@@ -121,7 +123,7 @@ final class AppendRun {
             if idle > 0 { try await commits.finish() }
             if source.size == nil, idle > 0 || isStream, store.isInTheWay(idleMilliseconds: idle) {
                 try await commits.finish()
-                await store.handOver()
+                await store.yieldLock()
             }
             if source.isReadable(within: 50) { return }
             idle += 50

@@ -15,8 +15,7 @@ final class AppendStore {
 
     init(_ path: StorePath, _ interruption: Interruption) { (self.path, self.interruption) = (path, interruption) }
 
-    /// Opens the store if necessary.
-    func opened() async throws(HoldfastError) -> StoreAccess {
+    func openIfNeeded() async throws(HoldfastError) -> StoreAccess {
         if let access { return access }
         let access = try await StoreAccess(path.given, endsBySignals: false) { [interruption] in
             interruption.signal != nil
@@ -34,7 +33,7 @@ final class AppendStore {
     }
 
     /// Closes the store, then waits up to 100 ms for a waiting process to acquire its lock.
-    func handOver() async {
+    func yieldLock() async {
         await close()
         for _ in 0..<20
         where DirectoryLock.hasWaiters(path.store) && (try? DirectoryLock.exclusiveHolder(of: path.store)) == nil {

@@ -67,8 +67,8 @@ struct CrashRun {
     mutating func run(_ isInterrupted: () -> Bool) throws {
         defer { if reportedAt > 0 { drawProgress("") } }
         while violations.isEmpty, !isInterrupted(), !isOver {
-            if rounds.isMultiple(of: Self.roundsPerStore) { try begin() }
-            try round()
+            if rounds.isMultiple(of: Self.roundsPerStore) { try startNextStore() }
+            try runRound()
             report()
         }
         if violations.isEmpty { try finishStore() }
@@ -80,7 +80,7 @@ struct CrashRun {
     }
 
     /// Empties and verifies the current store, if there is one, then creates the directory for the next store.
-    private mutating func begin() throws {
+    private mutating func startNextStore() throws {
         try finishStore()
         guard violations.isEmpty else { return }
         let fresh = Place("\(directory)/\(stores + 1)")
@@ -93,7 +93,7 @@ struct CrashRun {
     private mutating func finishStore() throws {
         guard let place else { return }
         let child = try start(place, ["--worker-empties"])
-        if let ending = try wait(child) { try note(ending, isKilled: false) }
+        if let ending = try wait(child) { try recordExit(ending, isKilled: false) }
         if violations.isEmpty { try verify() }
         guard violations.isEmpty else { return }
         finished = tally
@@ -123,7 +123,7 @@ struct CrashRun {
         }
     }
 
-    private mutating func round() throws {
+    private mutating func runRound() throws {
         guard violations.isEmpty, let place else { return }
         let child = try start(place, [])
         rounds += 1
@@ -138,7 +138,7 @@ struct CrashRun {
         }
         child.kill()
         guard let ending = try wait(child) else { return }
-        try note(ending, isKilled: true)
+        try recordExit(ending, isKilled: true)
         if violations.isEmpty { try verify() }
     }
 
@@ -148,7 +148,7 @@ struct CrashRun {
 
     private static func size(_ path: String) -> Int64 { (try? File(path, 0).size()) ?? 0 }
 
-    private mutating func note(_ ending: ChildProcess.Ending, isKilled: Bool) throws {
+    private mutating func recordExit(_ ending: ChildProcess.Ending, isKilled: Bool) throws {
         let killed: Int32 = 9
         switch ending {
         case .signalled(killed) where isKilled: kills += 1
@@ -156,7 +156,7 @@ struct CrashRun {
         default:
             let bytes = place.flatMap { try? File($0.output, 0).read(atMost: 4096) } ?? []
             let said = String(decoding: bytes, as: UTF8.self)
-            if let reason = Self.fullDisk(said, directory) { throw FullDisk(reason: reason) }
+            if let reason = Self.diskFullMessage(said, directory) { throw FullDisk(reason: reason) }
             let detail = "a worker process failed on the store (\(ending)): \(said)"
             violations.append(ConservationViolation(kind: .damaged, region: nil, positions: nil, detail: detail))
         }
@@ -193,7 +193,7 @@ extension CrashRun {
     private struct FullDisk: Error { var reason: String }
 
     /// The first line of a process's output, if a full disk ended the process; nil for other causes.
-    private static func fullDisk(_ said: String, _ directory: String) -> String? {
+    private static func diskFullMessage(_ said: String, _ directory: String) -> String? {
         let isReported = ["disk is full", "No space left", "quota exceeded"].contains { said.contains($0) }
         let free = (try? FileSystem.freeBytes(at: directory)) ?? .max
         guard isReported || free < 1 << 20 else { return nil }
@@ -202,7 +202,7 @@ extension CrashRun {
     }
 
     /// The error's description if it means that the disk is full; nil for other errors.
-    static func fullDisk(_ error: any Error) -> String? {
+    static func diskFullMessage(_ error: any Error) -> String? {
         switch error {
         case let full as FullDisk: full.reason
         case let error as HoldfastError where error.code == .full: printable("\(error)")

@@ -79,7 +79,7 @@ struct CrashTest: AsyncParsableCommand {
         do {
             try run.run { interruption.signal != nil }
         } catch {
-            guard let reason = CrashRun.fullDisk(error) else { throw error }
+            guard let reason = CrashRun.diskFullMessage(error) else { throw error }
             // A store whose test was cut short by a full disk is useless, and takes up space.
             if !keep { remove(run, isNew) }
             throw Failure(
@@ -139,7 +139,7 @@ struct CrashTest: AsyncParsableCommand {
             try Output().print(run.violations.map { Style().red("violation: ") + printable("\($0)") })
         }
         let tally = run.tally
-        let again = "holdfast crashtest \(Advice.beside(directory, "-again")) --seed \(seed)"
+        let again = "holdfast crashtest \(Advice.siblingPath(directory, "-again")) --seed \(seed)"
         try format.print([
             Field("rounds", run.rounds), Field("kills", run.kills),
             Field("killsBeforeWork", run.killsBeforeWork, as: "  before the store was open"),

@@ -45,17 +45,23 @@ extension Diagnostics {
         let files = [directory] + files
         for file in files where (try? File(file.path, 0)) == nil {
             let message = "'\(file.path)' cannot be opened."
-            return note(.fail, "permissions", message, "Run as a user who has access to it.", .notPermitted)
+            return addFinding(
+                .fail,
+                check: "permissions",
+                message: message,
+                action: "Run as a user who has access to it.",
+                status: .notPermitted
+            )
         }
         let owner = "user \(directory.owner)"
         let users = files.contains(where: \.isGroupAccessible) ? "\(owner) and group \(directory.group)" : owner
         let open = files.filter { $0.mode & 0o007 != 0 }.map { "'\($0.path)' has mode \(String($0.mode, radix: 8))" }
-        guard !open.isEmpty else { return note(.ok, "permissions", "Only \(users) can use it.") }
-        note(
+        guard !open.isEmpty else { return addFinding(.ok, check: "permissions", message: "Only \(users) can use it.") }
+        addFinding(
             .warn,
-            "permissions",
-            "Every user of this machine has access: \(open.text).",
-            "If the service runs as \(users.replacing(" and ", with: " or in ")), run: chmod -R o= "
+            check: "permissions",
+            message: "Every user of this machine has access: \(open.text).",
+            action: "If the service runs as \(users.replacing(" and ", with: " or in ")), run: chmod -R o= "
                 + "\(shellQuoted(store))"
         )
     }
@@ -71,12 +77,13 @@ extension Diagnostics {
         guard !foreign.isEmpty else { return }
         let paths = foreign.map { shellQuoted($0.path) }.joined(separator: " ")
         let rest = "--reference=\(shellQuoted(data.path)) \(paths)"
-        note(
+        addFinding(
             .fail,
-            "owner",
-            "data.mdb belongs to user \(data.owner), but root created \(foreign.map(\.name).text), so the service "
+            check: "owner",
+            message:
+                "data.mdb belongs to user \(data.owner), but root created \(foreign.map(\.name).text), so the service "
                 + "cannot open the store.",
-            "As root, run: chown \(rest) && chmod \(rest)"
+            action: "As root, run: chown \(rest) && chmod \(rest)"
         )
     }
 }

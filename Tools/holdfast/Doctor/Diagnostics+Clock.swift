@@ -9,7 +9,7 @@ extension Diagnostics {
         let (superblock, machine) = (state.superblock, state.machine)
         // Skip the comparison for a replica, whose time comes from its log, and for a backup, which never changes.
         guard superblock.mode == .local, superblock.backedUp == nil else {
-            return note(.ok, "clock", "The last change was at \(timeText(machine.time)).")
+            return addFinding(.ok, check: "clock", message: "The last change was at \(timeText(machine.time)).")
         }
         let reading = SystemTime().reading
         let oldest = state.queues.compactMap(\.oldestEnqueuedAt).min()
@@ -34,13 +34,13 @@ extension Diagnostics {
             )
         }
         guard !found.isEmpty else {
-            return note(.ok, "clock", "The last change was at \(timeText(machine.time)).")
+            return addFinding(.ok, check: "clock", message: "The last change was at \(timeText(machine.time)).")
         }
-        note(
+        addFinding(
             .warn,
-            "clock",
-            found.joined(separator: " "),
-            "If this machine's clock is wrong, set it; the store keeps working meanwhile. If it is right, run: "
+            check: "clock",
+            message: found.joined(separator: " "),
+            action: "If this machine's clock is wrong, set it; the store keeps working meanwhile. If it is right, run: "
                 + "holdfast clock accept " + shellQuoted(store)
         )
     }

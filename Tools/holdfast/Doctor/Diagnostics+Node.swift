@@ -25,7 +25,11 @@ extension Diagnostics {
             if error.status != .inUse { _ = try node.owner() }
             throw error
         }
-        note(.ok, "node", "The node responds. To check its files, run 'holdfast doctor' on its machine.")
+        addFinding(
+            .ok,
+            check: "node",
+            message: "The node responds. To check its files, run 'holdfast doctor' on its machine."
+        )
         let unreadable: [ProblemKind?] = [.logUnreachable, .noDeployment, .storeUnusable, .diskStalled]
         let isReadable = !problems.contains { unreadable.contains($0.kind) }
         if isReadable {
@@ -37,12 +41,12 @@ extension Diagnostics {
             if wasRead, let kind, Self.storedProblems.contains(kind) { continue }
             let failure = kind.flatMap { Self.failures[$0] }
             let action = (try fields.optional("isCommand") == true ? "Run: " : "Next: ")
-            note(
+            addFinding(
                 failure == nil ? .warn : .fail,
-                try fields.optional("kind") ?? "status",
-                try fields.required("problem"),
-                action + (try fields.required("next", String.self)),
-                failure ?? .other
+                check: try fields.optional("kind") ?? "status",
+                message: try fields.required("problem"),
+                action: action + (try fields.required("next", String.self)),
+                status: failure ?? .other
             )
         }
     }

@@ -6,12 +6,17 @@ extension Diagnostics {
     private static let watchMilliseconds: Int64 = 1000
 
     mutating func examineRegions(_ state: StoreState, _ reader: StoreReader) {
-        let (standing, errors) = (standing(state, reader), StoreLocation(store).sendErrors())
+        let (standing, errors) = (stalledRegions(state, reader), StoreLocation(store).sendErrors())
         let blockage = BlockedPrimary(state, in: store)
         let longest = isDiskFull ? state.queues.max { $0.storedBytes < $1.storedBytes } : nil
         if state.machine.leases.awaitsPrimary, state.wal == nil {
             let action = advice("region clear-resync", "--region REGION", state)
-            note(state.superblock.backedUp == nil ? .fail : .warn, "primary", FailoverMachine.namingAdvice, action)
+            addFinding(
+                state.superblock.backedUp == nil ? .fail : .warn,
+                check: "primary",
+                message: FailoverMachine.namingAdvice,
+                action: action
+            )
         }
         for (status, queue) in state.regions {
             let before = results.count
@@ -28,16 +33,20 @@ extension Diagnostics {
             if problems.contains(.nearLimit) { explainLimit(queue, state) }
             if queue.region == longest?.region, queue.storedBytes > 0 { adviseFreeingSpace(queue, state) }
             if problems.contains(.silent) || problems.contains(.awaitsReadmission) {
-                explainRole(status, queue, state, errors[queue.region])
+                explainRole(status, queue: queue, state: state, sendError: errors[queue.region])
             }
             guard results.count == before, !state.hasUnqueuedWrites(for: queue.region) else { continue }
             let queued = counted(queue.entries, "entry", "entries")
-            note(.ok, "region \(queue.region)", "\(status.role.rawValue), \(status.state.rawValue), \(queued) queued.")
+            addFinding(
+                .ok,
+                check: "region \(queue.region)",
+                message: "\(status.role.rawValue), \(status.state.rawValue), \(queued) queued."
+            )
         }
     }
 
     private mutating func warn(_ queue: QueueStatistics, _ message: String, _ action: String) {
-        note(.warn, "region \(queue.region)", message, action)
+        addFinding(.warn, check: "region \(queue.region)", message: message, action: action)
     }
 
     /// Whether a running service accepts the tool's commands for the store.
@@ -66,11 +75,11 @@ extension Diagnostics {
     private mutating func checkDatabase(_ queue: QueueStatistics, _ state: StoreState) {
         guard let problem = state.walProblem(of: queue, in: store) ?? state.rowProblem(of: queue.region, in: store)
         else { return }
-        note(
+        addFinding(
             state.superblock.backedUp == nil ? .fail : .warn,
-            "region \(queue.region)",
-            problem.finding,
-            problem.action
+            check: "region \(queue.region)",
+            message: problem.finding,
+            action: problem.action
         )
     }
 
@@ -139,7 +148,7 @@ extension Diagnostics {
     // MARK: Delivery
 
     /// The regions whose queues are stalled: they have entries, but their head does not advance.
-    private func standing(_ state: StoreState, _ reader: StoreReader) -> Set<RegionID> {
+    private func stalledRegions(_ state: StoreState, _ reader: StoreReader) -> Set<RegionID> {
         // Report no stall for a backup, which is never replayed, or for a stopped replica, whose files do not show what
         // the other replicas have delivered since.
         guard state.superblock.mode == .local || holder != nil, state.superblock.backedUp == nil else { return [] }
@@ -174,13 +183,15 @@ extension Diagnostics {
         let waiting = counted(queue.entries, "entry waits", "entries wait")
         let times = counted(UInt64(queue.attempts), "time")
         if queue.attempts > 0, let head = state.wal?.head {
-            note(
+            addFinding(
                 queue.attempts >= WALState.stuckAttempts ? .fail : .warn,
-                "region \(queue.region)",
-                "The region is stuck after log index \(queue.acknowledgedIndex(head: head)): its next batch has failed "
+                check: "region \(queue.region)",
+                message:
+                    "The region is stuck after log index \(queue.acknowledgedIndex(head: head)): its next batch has failed "
                     + "\(times), and \(waiting). "
                     + (error.map { "The last error: \($0)." } ?? "The store's log has the error."),
-                "Fix the cause, such as a failed database or an older version of your program; the entry is retried until "
+                action:
+                    "Fix the cause, such as a failed database or an older version of your program; the entry is retried until "
                     + "it applies. If its rows differ, replace the database with a copy of a healthy one."
             )
         } else if queue.attempts > 0 {
@@ -225,9 +236,9 @@ extension Diagnostics {
 
     private mutating func explainRole(
         _ status: RegionStatus,
-        _ queue: QueueStatistics,
-        _ state: StoreState,
-        _ error: String?
+        queue: QueueStatistics,
+        state: StoreState,
+        sendError error: String?
     ) {
         if status.awaitsReadmission, state.wal != nil, queue.needsResync { return }
         let message = "This region is \(status.role.rawValue) and \(status.state.rawValue)"

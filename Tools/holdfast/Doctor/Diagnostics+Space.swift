@@ -19,11 +19,11 @@ extension Diagnostics {
                 + "\(bytesText(CompactionTrigger.liveBytesMax)), if the disk has room for a copy of that data. "
                 + "With more data, stop its process and run: \(command)"
         // Free pages do no harm while the disk has plenty of space.
-        note(
+        addFinding(
             diskFreeBytes < space.freeBytes ? .warn : .ok,
-            "free pages",
-            "\(bytesText(space.freeBytes)) of the data file are free pages.",
-            action
+            check: "free pages",
+            message: "\(bytesText(space.freeBytes)) of the data file are free pages.",
+            action: action
         )
     }
 }

@@ -16,7 +16,7 @@ extension Diagnostics {
             }
             let condition = isServed ? "" : ", while the member is running and serves its control socket"
             steps.append("Then remove this record\(condition). Run: holdfast region clear-resync \(arguments)")
-            note(.warn, "unqueued writes", "\(record).", steps.joined(separator: " "))
+            addFinding(.warn, check: "unqueued writes", message: "\(record).", action: steps.joined(separator: " "))
         }
     }
 

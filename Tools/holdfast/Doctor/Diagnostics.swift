@@ -28,12 +28,12 @@ struct Diagnostics {
     private static let freeBytesLow: UInt64 = 256 << 20
     private static let freeBytesNone: UInt64 = 4 << 20
 
-    mutating func note(
+    mutating func addFinding(
         _ verdict: Verdict,
-        _ check: String,
-        _ message: String,
-        _ action: String? = nil,
-        _ status: ExitStatus = .other
+        check: String,
+        message: String,
+        action: String? = nil,
+        status: ExitStatus = .other
     ) {
         results.append(Result(verdict: verdict, check: check, message: message, action: action, status: status))
     }
@@ -48,41 +48,60 @@ struct Diagnostics {
             let text = "\(bytesText(free)) are free."
             isDiskFull = free < Self.freeBytesNone
             if isDiskFull {
-                note(.fail, "free space", text, "Free disk space: appends fail, and acknowledgements may fail next.")
+                addFinding(
+                    .fail,
+                    check: "free space",
+                    message: text,
+                    action: "Free disk space: appends fail, and acknowledgements may fail next."
+                )
             } else if free < Self.freeBytesLow {
-                note(.warn, "free space", text, "Free disk space, or deliver the queued writes.")
+                addFinding(
+                    .warn,
+                    check: "free space",
+                    message: text,
+                    action: "Free disk space, or deliver the queued writes."
+                )
             } else {
-                note(.ok, "free space", text)
+                addFinding(.ok, check: "free space", message: text)
             }
         }
         do throws(SystemError) {
             holder = try DirectoryLock.exclusiveHolder(of: store).map(Advice.owner)
             if let holder {
-                note(.ok, "lock", "A process has the store open; LOCK was last written by \(holder).")
+                addFinding(
+                    .ok,
+                    check: "lock",
+                    message: "A process has the store open; LOCK was last written by \(holder)."
+                )
             } else {
                 checkLastShutdown()
             }
         } catch {
-            note(.warn, "lock", "LOCK cannot be read: \(error.description).", "Run as the store's owner.")
+            addFinding(
+                .warn,
+                check: "lock",
+                message: "LOCK cannot be read: \(error.description).",
+                action: "Run as the store's owner."
+            )
         }
         checkAddressSpace()
         let libraries = "LMDB \(LMDB.Environment.version), zstd \(FrameCodec.version)"
         do throws(HoldfastError) {
             try DataFile.checkLibrary()
-            note(.ok, "versions", "holdfast \(programVersion), \(libraries).")
+            addFinding(.ok, check: "versions", message: "holdfast \(programVersion), \(libraries).")
         } catch {
-            note(.fail, "versions", error.message)
+            addFinding(.fail, check: "versions", message: error.message)
         }
     }
 
     private mutating func checkLastShutdown() {
         let shutdown = LastShutdown(of: store)
         let message = "No process has the store open. Last shutdown: \(shutdown.text)."
-        guard shutdown == .unclean else { return note(.ok, "lock", message) }
+        guard shutdown == .unclean else { return addFinding(.ok, check: "lock", message: message) }
         let action =
             "A crash alone needs no repair, but keep all files of the directory together. To look for damage, run: "
             + "holdfast check \(shellQuoted(store)) --level deep"
-        note(.warn, "lock", message, action)
+        addFinding(.warn, check: "lock", message: message, action: action)
     }
 
     /// Reports `lock.mdb` or `reserve` if it is a symbolic link or a directory instead of a regular file.
@@ -91,21 +110,21 @@ struct Diagnostics {
             let file = "\(store)/\(name)"
             if FileSystem.isLink(file) {
                 let message = "'\(file)' is a symbolic link, so the store cannot be opened."
-                note(.fail, "files", message, "Run: rm \(shellQuoted(file))")
+                addFinding(.fail, check: "files", message: message, action: "Run: rm \(shellQuoted(file))")
             } else if FileSystem.isDirectory(file) {
                 let (verdict, effect): (Verdict, String) =
                     name == "reserve"
                     ? (.warn, "no space is reserved for acknowledgements on a full disk")
                     : (.fail, "the store cannot be opened")
                 let action = "Move it away; the file is created again when the store is opened."
-                note(verdict, "files", "'\(file)' is a directory, so \(effect).", action)
+                addFinding(verdict, check: "files", message: "'\(file)' is a directory, so \(effect).", action: action)
             }
         }
     }
 
     private mutating func checkFileSystem() {
         func report(_ verdict: Verdict, _ message: String, _ action: String? = nil) {
-            note(verdict, "file system", message, action)
+            addFinding(verdict, check: "file system", message: message, action: action)
         }
         let kind = try? FileSystem.kind(at: store)
         switch kind {
@@ -138,11 +157,13 @@ struct Diagnostics {
         let lockFile = store + "/lock.mdb"
         guard [store + "/" + DataFile.name, lockFile].contains(where: FileSystem.hasBtrfsCopyOnWrite) else { return }
         let directory = shellQuoted(store)
-        note(
+        addFinding(
             .warn,
-            "copy-on-write",
-            "btrfs needs new space for each write to this store, so a full disk can crash its process with SIGBUS.",
-            "Stop every process that uses the store, then run: chattr +C \(directory) && holdfast compact \(directory) "
+            check: "copy-on-write",
+            message:
+                "btrfs needs new space for each write to this store, so a full disk can crash its process with SIGBUS.",
+            action:
+                "Stop every process that uses the store, then run: chattr +C \(directory) && holdfast compact \(directory) "
                 + "--in-place --yes && rm -f \(shellQuoted(lockFile))"
         )
     }
@@ -150,13 +171,13 @@ struct Diagnostics {
     /// Checks `ulimit -v`, because LMDB maps the data file into the address space.
     private mutating func checkAddressSpace() {
         guard let bytes = VirtualMemory.limitBytes.map({ UInt64($0) }) else {
-            return note(.ok, "address space", "Not limited.")
+            return addFinding(.ok, check: "address space", message: "Not limited.")
         }
         let limited = "Limited to \(bytesText(bytes)); stores can use at most three quarters of that."
         if bytes > UInt64(StoreLimits.mapSizeBytes) {
-            note(.ok, "address space", "\(bytesText(bytes)) may be used.")
+            addFinding(.ok, check: "address space", message: "\(bytesText(bytes)) may be used.")
         } else {
-            note(.warn, "address space", limited, "Raise ulimit -v.")
+            addFinding(.warn, check: "address space", message: limited, action: "Raise ulimit -v.")
         }
     }
 
@@ -165,14 +186,19 @@ struct Diagnostics {
             (try view.totalLimits(), try? view.excessiveDeadLetters())
         }
         for (_, text) in letters?.sorted(by: { $0.key < $1.key }) ?? [] {
-            note(.warn, ProblemKind.deadLetterSpace.rawValue, text, "Retry or drop them with 'holdfast dlq'.")
+            addFinding(
+                .warn,
+                check: ProblemKind.deadLetterSpace.rawValue,
+                message: text,
+                action: "Retry or drop them with 'holdfast dlq'."
+            )
         }
         guard let use = limits.pressure(on: state.queues), use >= ProblemKind.limitUseMax else { return }
-        note(
+        addFinding(
             .warn,
-            ProblemKind.totalLimit.rawValue,
-            "A queue is at \(Int(min(use, 10) * 100)) % of what the total limit leaves it.",
-            "Deliver the queued writes, or raise the limit with 'holdfast region limits'."
+            check: ProblemKind.totalLimit.rawValue,
+            message: "A queue is at \(Int(min(use, 10) * 100)) % of what the total limit leaves it.",
+            action: "Deliver the queued writes, or raise the limit with 'holdfast region limits'."
         )
     }
 
@@ -183,25 +209,33 @@ struct Diagnostics {
             let reader = try place.openReader()
             let size = try reader.size()
             let found = place.isRemote ? "The node can read it" : "Both meta pages are valid, and the file is complete"
-            note(.ok, "data file", "\(found) (\(bytesText(size))).")
+            addFinding(.ok, check: "data file", message: "\(found) (\(bytesText(size))).")
             checkUnqueued(try reader.superblock().unqueued, try? reader.state())
             let state = try reader.state()
             let superblock = state.superblock
-            note(
+            addFinding(
                 .ok,
-                "format",
-                "Format \(superblock.version), store \(superblock.store), made \(timeText(superblock.created))."
+                check: "format",
+                message:
+                    "Format \(superblock.version), store \(superblock.store), made \(timeText(superblock.created))."
             )
             if superblock.isIncomplete {
-                note(.fail, "load", "This store's load did not finish.", "Load again into a new directory.", .damaged)
+                addFinding(
+                    .fail,
+                    check: "load",
+                    message: "This store's load did not finish.",
+                    action: "Load again into a new directory.",
+                    status: .damaged
+                )
             }
             if let made = superblock.backedUp {
-                note(
+                addFinding(
                     .ok,
-                    "backup",
-                    "This is a backup, made \(timeText(made)). It can be read like a store, but never changes.",
-                    "To create a store from it, run: holdfast restore \(shellQuoted(store)) --to "
-                        + "\(Advice.beside(store, "-restored")) --yes"
+                    check: "backup",
+                    message:
+                        "This is a backup, made \(timeText(made)). It can be read like a store, but never changes.",
+                    action: "To create a store from it, run: holdfast restore \(shellQuoted(store)) --to "
+                        + "\(Advice.siblingPath(store, "-restored")) --yes"
                 )
             }
             if superblock.backedUp == nil { checkFreePages(reader, fileBytes: UInt64(size)) }
@@ -211,7 +245,13 @@ struct Diagnostics {
             examineRegions(state, reader)
         } catch {
             let failure = Failure(error)
-            note(.fail, "data file", failure.message, failure.next.map { "Run: \($0)" }, failure.status)
+            addFinding(
+                .fail,
+                check: "data file",
+                message: failure.message,
+                action: failure.next.map { "Run: \($0)" },
+                status: failure.status
+            )
         }
     }
 }

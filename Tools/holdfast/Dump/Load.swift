@@ -119,7 +119,7 @@ struct Load: ParsableCommand, Interruptible {
             "The content was last changed at \(changed.text), \(durationText(age)) ago. If the original store has "
             + "accepted writes or changed its primary since the dump, do not use this one directly. Restore it, which "
             + "marks the regions that lack writes: holdfast restore \(shellQuoted(store)) --to "
-            + "\(Advice.beside(store, "-restored"))"
+            + "\(Advice.siblingPath(store, "-restored"))"
         let format = format.forObject
         guard format == .table else {
             return try format.print([

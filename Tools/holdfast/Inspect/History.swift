@@ -42,7 +42,7 @@ struct History: ParsableCommand {
 
 extension HistoryEntry {
     fileprivate var cells: [Field] {
-        func cells(_ number: UInt64?, _ time: Timestamp, _ name: String, _ details: String, _ cause: LeadCause?)
+        func cells(number: UInt64?, time: Timestamp, name: String, details: String, cause: LeadCause?)
             -> [Field]
         {
             let by = cause.map { "; by \($0.caller)" + ($0.reason.isEmpty ? "" : ": \($0.reason)") } ?? ""
@@ -53,17 +53,18 @@ extension HistoryEntry {
             ]
         }
         switch self {
-        case .event(let number, let event, let cause): return cells(number, event.at, event.name, event.details, cause)
+        case .event(let number, let event, let cause):
+            return cells(number: number, time: event.at, name: event.name, details: event.details, cause: cause)
         case .removal(let removal):
             let intent = removal.intent
             let target = intent.target.isEmpty ? "" : ", to \(intent.target)"
             let details = "\(counted(removal.entries, "entry", "entries")) at \(intent.positions.text)\(target)"
-            return cells(nil, removal.at, removal.name, details, intent.cause)
+            return cells(number: nil, time: removal.at, name: removal.name, details: details, cause: intent.cause)
         case .restore(let restore):
             let details =
                 "to \(restore.isReplicated ? "replicas" : "a local store"), epoch \(restore.epoch), from the state of "
                 + "\(restore.sourceTime.text) in epoch \(restore.sourceEpoch)"
-            return cells(nil, restore.at, restore.name, details, nil)
+            return cells(number: nil, time: restore.at, name: restore.name, details: details, cause: nil)
         }
     }
 }

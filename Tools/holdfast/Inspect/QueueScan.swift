@@ -85,9 +85,9 @@ struct QueueScan {
         var done: UInt64 = 0
         func read(_ block: QueueReader.Block) throws -> Bool {
             switch block {
-            case .damaged(let position, let reason): damage.note(queue.region, position, reason)
+            case .damaged(let position, let reason): damage.recordDamage(queue.region, position, reason)
             case .gap(let positions):
-                damage.note(queue.region, missing: try queue.gaps(at: positions).missing(in: positions))
+                damage.recordGap(queue.region, missing: try queue.gaps(at: positions).missing(in: positions))
             case .entries(let entries):
                 guard try body(entries, range) else { return false }
                 done += UInt64(entries.count)
@@ -115,13 +115,13 @@ struct QueueScan {
         /// The maximum number of blocks and ranges that the error lists; all blocks are counted.
         private static let namedMax: UInt64 = 1000
 
-        mutating func note(_ region: RegionID, _ position: UInt64, _ reason: String) {
+        mutating func recordDamage(_ region: RegionID, _ position: UInt64, _ reason: String) {
             count += 1
             guard count <= Self.namedMax else { return }
             blocks.append((region, position, reason))
         }
 
-        mutating func note(_ region: RegionID, missing ranges: [ClosedRange<UInt64>]) {
+        mutating func recordGap(_ region: RegionID, missing ranges: [ClosedRange<UInt64>]) {
             for range in ranges {
                 if missing.count < Self.namedMax { missing.append((region, range)) } else { missingMore += 1 }
             }

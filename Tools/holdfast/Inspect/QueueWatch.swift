@@ -75,14 +75,14 @@ struct QueueWatch {
                 try Output().print(sight.snapshot.queues.map { line($0, sight) })
             }
             if let count, looks >= count { return }
-            due = next(due)
+            due = nextPollTime(after: due)
             System.sleep(milliseconds: Self.wait(until: due))
         }
     }
 
     private func line(_ queue: QueueStatistics, _ sight: QueuesSample) -> String {
         let (now, rate) = (sight.snapshot.time, sight.rates[queue.region])
-        let outlook = rate?.outlook(queue.entries)
+        let outlook = rate?.drainForecast(queue.entries)
         guard !isJSON else {
             var seconds: Double?
             if case .drained(let left)? = outlook { seconds = left }
@@ -95,7 +95,7 @@ struct QueueWatch {
             return JSON.object(fields.members).line
         }
         let damage = sight.snapshot.beyond[queue.region] == nil ? [] : ["damaged"]
-        let marks = (damage + queue.marks(now: now)).map { $0.split(separator: " ").joined(separator: "-") }
+        let marks = (damage + queue.problemLabels(now: now)).map { $0.split(separator: " ").joined(separator: "-") }
         var words = [
             timeText(now), queue.region.rawValue, "entries=\(queue.entries)", "storedBytes=\(queue.storedBytes)",
             "in/s=\(rate.map { decimal($0.incoming) } ?? "-")", "out/s=\(rate.map { decimal($0.outgoing) } ?? "-")",
@@ -114,7 +114,7 @@ struct QueueWatch {
     private func draw(_ state: inout State) throws {
         let events = try TerminalEvents()
         let output = Output()
-        var (looks, due) = (1, next(System.monotonicNanoseconds))
+        var (looks, due) = (1, nextPollTime(after: System.monotonicNanoseconds))
         func enter() throws {
             output.text("\u{1B}[?1049h\u{1B}[?25l")
             try show()
@@ -139,7 +139,7 @@ struct QueueWatch {
                     guard System.monotonicNanoseconds >= due else { continue }
                     poll(&state)
                     looks += 1
-                    due = next(due)
+                    due = nextPollTime(after: due)
                     try show()
                 case .resized: try show()
                 case .suspended:
@@ -196,14 +196,14 @@ struct QueueWatch {
             Field(text: "in/s", rate.map { decimal($0.incoming) } ?? "-", isNumber: true),
             Field(text: "out/s", rate.map { decimal($0.outgoing) } ?? "-", isNumber: true),
             Field(text: "oldest", oldest.map { shortDuration(Double($0)) } ?? "-", isNumber: true),
-            Field(text: "left", rate?.outlook(queue.entries).text ?? "-", isNumber: true),
+            Field(text: "left", rate?.drainForecast(queue.entries).text ?? "-", isNumber: true),
             Field(text: "use", use.map(percentText) ?? "-", isNumber: true).inTable(if: hasLimits),
-            Field(flags: snapshot.marks(queue)),
+            Field(flags: snapshot.problemLabels(queue)),
         ]
     }
 
     /// The monotonic time in nanoseconds of the poll after the one at `due`; missed polls are skipped.
-    private func next(_ due: UInt64) -> UInt64 {
+    private func nextPollTime(after due: UInt64) -> UInt64 {
         let interval = UInt64(intervalMilliseconds) * 1_000_000
         return max(due + interval, System.monotonicNanoseconds)
     }

@@ -21,16 +21,15 @@ struct QueuesSnapshot: Sendable {
     /// The error of the last send, for each region to which the store's service cannot send.
     var errors: [RegionID: String] = [:]
 
-    /// The problems of a queue, as short labels.
-    func marks(_ queue: QueueStatistics) -> [String] {
-        (beyond[queue.region] == nil ? [] : ["damaged"]) + queue.marks(now: time)
+    func problemLabels(_ queue: QueueStatistics) -> [String] {
+        (beyond[queue.region] == nil ? [] : ["damaged"]) + queue.problemLabels(now: time)
             + (states[queue.region].map { [$0.rawValue] } ?? [])
     }
 
     /// At most `count` queues, but at least one; if not all fit, those with problems come first.
     func first(_ count: Int) -> [QueueStatistics] {
         guard queues.count > count else { return queues }
-        let ranked = queues.filter { !marks($0).isEmpty } + queues.filter { marks($0).isEmpty }
+        let ranked = queues.filter { !problemLabels($0).isEmpty } + queues.filter { problemLabels($0).isEmpty }
         return Array(ranked.prefix(max(1, count)))
     }
 }
@@ -91,7 +90,7 @@ extension QueueRate {
     }
 
     /// How long until `entries` have left the queue, if the rates stay the same.
-    func outlook(_ entries: UInt64) -> QueueForecast {
+    func drainForecast(_ entries: UInt64) -> QueueForecast {
         guard entries > 0 else { return .empty }
         if incoming > outgoing { return .grows }
         return outgoing > incoming ? .drained(seconds: Double(entries) / (outgoing - incoming)) : .stands
@@ -166,7 +165,7 @@ extension QueueStatistics {
             Field(json: "limitAgeMs", limits.ageMaxMilliseconds).unlessNull,
             Field(json: "overflow", limits.overflow.name).inJSON(if: hasLimit),
             Field(json: "sharePercent", limits.sharePercent).unlessNull,
-            Field(flags: marks(now: now)),
+            Field(flags: problemLabels(now: now)),
         ]
     }
 
@@ -181,7 +180,7 @@ extension QueueStatistics {
     var flags: [String] { (isPaused ? ["paused"] : []) + (needsResync ? ["needsResync"] : []) }
 
     /// All problems, including dead letters and full limits, as short labels; the most urgent first.
-    func marks(now: Timestamp) -> [String] {
+    func problemLabels(now: Timestamp) -> [String] {
         var marks: [String] = []
         if needsResync { marks.append("resync") }
         if let use = limitUse(at: now), use >= 1 { marks.append("full") }

@@ -37,8 +37,8 @@ struct Check: ParsableCommand {
         let snapshot = try PlugSnapshot.open(argument.store)
         var report = try snapshot?.check(level) ?? StoreCheck.run(argument.store, level: level)
         for index in report.findings.indices {
-            report.findings[index].message = Advice.naming(argument.store, report.findings[index].message)
-            report.findings[index].action = Advice.naming(argument.store, report.findings[index].action)
+            report.findings[index].message = Advice.insertingPath(argument.store, report.findings[index].message)
+            report.findings[index].action = Advice.insertingPath(argument.store, report.findings[index].action)
         }
         let format = format.forObject
         switch format {

@@ -135,7 +135,7 @@ struct Recover: ParsableCommand, Interruptible {
             "The identities of lost entries are still recorded, so appending them again has no effect. Append them "
                 + "under a new incarnation, or bring the region up to date by other means."
         )
-        let restore = "restore \(shellQuoted(to)) --to \(Advice.beside(to, "-restored"))"
+        let restore = "restore \(shellQuoted(to)) --to \(Advice.siblingPath(to, "-restored"))"
         let inspect = "\(hasLost ? "lost" : "queues") \(shellQuoted(to))"
         try say("next: holdfast \(report.backedUp == nil ? inspect : restore)")
         try output.flush()

@@ -48,7 +48,7 @@ extension Region {
             var (lead, followed, left) = (try Self.lead(in: path.openReader()), Lead?.none, limit ?? count ?? .max)
             var service = ServiceState(isExpected: StoreLocation(path.given).isReplica || RemoteNode.isURL(path.given))
             while true {
-                if lead != followed, await follow(lead) {
+                if lead != followed, await runHook(lead) {
                     try Output().print(lines(lead, isFirst: followed == nil))
                     (followed, left) = (lead, left - 1)
                     if left == 0 { return }
@@ -96,7 +96,7 @@ extension Region {
                 let hasEnded = error.code == .closed || error.code == .outcomeUnknown
                 reason = hasEnded ? "The service has stopped or is not responding." : error.message
             }
-            service.isAway(reason, lead)
+            service.reportUnreachable(reason, lead)
             if waits { System.sleep(milliseconds: 250) }
             return (try? Self.lead(in: StoreLocation(path.given).openReader())) ?? lead
         }
@@ -104,7 +104,7 @@ extension Region {
         private static let responseTimeoutMilliseconds: Int64 = 5000
 
         /// Runs the `--exec` command, if there is one; returns false if it fails or times out.
-        private func follow(_ lead: Lead) async -> Bool {
+        private func runHook(_ lead: Lead) async -> Bool {
             guard let exec else { return true }
             let added = ["HOLDFAST_PRIMARY": lead.region.rawValue, "HOLDFAST_EPOCH": "\(lead.epoch)"]
             var command = ShellCommand(
@@ -150,7 +150,7 @@ private struct ServiceState {
         isExpected = true
     }
 
-    mutating func isAway(_ reason: String, _ lead: Lead) {
+    mutating func reportUnreachable(_ reason: String, _ lead: Lead) {
         guard isExpected, !isStale else { return }
         let last = "'\(lead.region)' in epoch \(lead.epoch)"
         report("\(reason) The last known primary, \(last), may be stale until the service is back.", isStale: true)

@@ -43,15 +43,17 @@ extension Region {
         func run() async throws {
             try await target.change { store, more in
                 let before = try await store.statistics(of: target.region)
-                let events = try await store.execute(.pause(target.region, reason: reason, until: try end(store.now)))
-                    .events
+                let events = try await store.execute(
+                    .pause(target.region, reason: reason, until: try pauseEnd(store.now))
+                )
+                .events
                 more = Self.fields(before, try await store.statistics(of: target.region))
                 return events
             }
         }
 
         /// Converts the end of the pause to the store's clock, which reads `now`; nil for an indefinite pause.
-        private func end(_ now: Timestamp) throws -> Timestamp? {
+        private func pauseEnd(_ now: Timestamp) throws -> Timestamp? {
             if let length { return now.advanced(by: Int64(clamping: length.milliseconds)) }
             // `--until` is in the machine's wall-clock time. If the store's clock differs from that by more than a
             // minute, the end of the pause is shifted by the difference below.

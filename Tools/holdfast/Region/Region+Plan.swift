@@ -21,7 +21,7 @@ extension Region {
 
         func run() throws {
             let plan = try path.openReader().withSnapshot { (view) throws(HoldfastError) in try view.failoverPlan() }
-            let next = plan.next(path.store)
+            let next = plan.suggestedCommand(path.store)
             guard !format.forObject.isJSON else { return try format.forObject.print(plan.json(next: next)) }
             let printer = ListPrinter(format.forObject)
             var choice = 0
@@ -39,7 +39,7 @@ extension FailoverPlan {
     /// The command line to suggest next: the failover, or else a heartbeat that would make a silent region eligible.
     ///
     /// Returns nil if no region can be promoted even after a heartbeat.
-    func next(_ store: String) -> String? {
+    func suggestedCommand(_ store: String) -> String? {
         let store = shellQuoted(store)
         if successor != nil { return "holdfast region fail \(store) --region \(actingPrimary) --if-epoch \(epoch)" }
         return silentCandidate.map { "holdfast region heartbeat \(store) --region \($0)" }

@@ -68,21 +68,46 @@ extension Region {
 
         func validate() throws {
             typealias Valid = ReplaySettings.Valid
-            try Self.check(batchEntries?.value, "--batch-entries", Valid.batchEntries)
-            try Self.check(batchBytes?.bytes, "--batch-bytes", Valid.batchBytes, "1B to 64MiB")
-            try Self.check(rate?.most?.value, "--rate", Valid.count)
-            try Self.check(bytesRate?.most?.bytes, "--bytes-rate", Valid.bytesRate, "1B or more")
-            try Self.check(timeout?.milliseconds, "--timeout", Valid.milliseconds, "1ms to 1d")
-            try Self.check(attemptsMax?.most?.value, "--attempts-max", Valid.count)
-            try Self.check(backoffBase?.milliseconds, "--backoff-base", Valid.milliseconds, "1ms to 1d")
-            try Self.check(backoffMax?.milliseconds, "--backoff-max", Valid.milliseconds, "1ms to 1d")
+            try Self.checkRange(batchEntries?.value, option: "--batch-entries", range: Valid.batchEntries)
+            try Self.checkRange(
+                batchBytes?.bytes,
+                option: "--batch-bytes",
+                range: Valid.batchBytes,
+                rangeText: "1B to 64MiB"
+            )
+            try Self.checkRange(rate?.most?.value, option: "--rate", range: Valid.count)
+            try Self.checkRange(
+                bytesRate?.most?.bytes,
+                option: "--bytes-rate",
+                range: Valid.bytesRate,
+                rangeText: "1B or more"
+            )
+            try Self.checkRange(
+                timeout?.milliseconds,
+                option: "--timeout",
+                range: Valid.milliseconds,
+                rangeText: "1ms to 1d"
+            )
+            try Self.checkRange(attemptsMax?.most?.value, option: "--attempts-max", range: Valid.count)
+            try Self.checkRange(
+                backoffBase?.milliseconds,
+                option: "--backoff-base",
+                range: Valid.milliseconds,
+                rangeText: "1ms to 1d"
+            )
+            try Self.checkRange(
+                backoffMax?.milliseconds,
+                option: "--backoff-max",
+                range: Valid.milliseconds,
+                rangeText: "1ms to 1d"
+            )
         }
 
-        private static func check(
+        private static func checkRange(
             _ value: UInt64?,
-            _ name: String,
-            _ range: ClosedRange<UInt64>,
-            _ words: String? = nil
+            option name: String,
+            range: ClosedRange<UInt64>,
+            rangeText words: String? = nil
         ) throws {
             guard let value, !range.contains(value) else { return }
             throw ValidationError("\(name) must be \(words ?? "\(range.lowerBound) to \(range.upperBound)").")
@@ -108,7 +133,7 @@ extension Region {
             let settings: ReplaySettings
             if setsAnything {
                 settings = try await argument.withStore { store in
-                    let settings = changed(try await present(of: region, store))
+                    let settings = changed(try await currentSettings(of: region, store))
                     try checkBackoff(settings)
                     try await store.execute(.setReplaySettings(region, settings))
                     return settings
@@ -122,7 +147,7 @@ extension Region {
         }
 
         /// Reads the current settings; if they are damaged, prints a warning and returns the defaults.
-        private func present(
+        private func currentSettings(
             of region: RegionID,
             _ store: StoreAccess
         ) async throws(HoldfastError) -> ReplaySettings {

@@ -189,7 +189,7 @@ struct Move: AsyncParsableCommand, Interruptible {
                     + "numbers and \(StoreLimits.seenIncarnationsMax) incarnations of an origin. It would reject "
                     + "\(counted(count, "write")) as older than those, the first at position \(first) of '\(region)', "
                     + "and so could its receiver. To move all writes under new identities, add --as-new.",
-                next: Advice.typed(without: "--if-plan").replacing(" --skip-accepted", with: "") + " --as-new",
+                next: Advice.typedCommand(without: "--if-plan").replacing(" --skip-accepted", with: "") + " --as-new",
                 [("region", region.json), ("entries", count.json)]
             )
         }
@@ -235,7 +235,7 @@ struct Move: AsyncParsableCommand, Interruptible {
     private func printPlan(_ plan: MovePlan) throws {
         let (store, warning) = (toStore.map { " in \($0)" } ?? "", try inFlightWarning(plan.source, argument.path))
         let (order, row) = (plan.orderWarning(), plan.source.row)
-        let command = Advice.typed(without: "--if-plan") + (through != nil ? "" : " --through \(plan.through)")
+        let command = Advice.typedCommand(without: "--if-plan") + (through != nil ? "" : " --through \(plan.through)")
         try format.forObject.printPlan(
             "move \(counted(plan.tally.entries, "entry", "entries")) from '\(region)' to "
                 + "'\(plan.target.region)'\(store)",

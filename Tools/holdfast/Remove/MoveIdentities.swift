@@ -43,8 +43,9 @@ struct MoveIdentities {
 
     /// Raises the numbers of the entries from `next` on above those that the target has `accepted`.
     ///
-    /// An earlier move of the same queue can have used higher ones, if it ended at a later entry or left entries behind.
-    mutating func avoid(_ accepted: IdentitySet, _ targetChanges: RetainedChanges, from next: QueueEntry) {
+    /// An earlier move of the same queue can have used higher ones, if it ended at a later entry or left entries
+    /// behind.
+    mutating func renumber(above accepted: IdentitySet, _ targetChanges: RetainedChanges, from next: QueueEntry) {
         // A target that keeps no receipts recognises a repeated batch only if it has the same numbers again.
         guard let newOrigin, targetChanges.receipt(from: sourceName, to: targetQueue) != nil,
             let highest = accepted.ranges(of: newOrigin).last?.sequence

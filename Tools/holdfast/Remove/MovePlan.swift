@@ -96,7 +96,7 @@ struct MovePlan {
         if asNew {
             let rest = EntrySelection(from: identities.receivedThrough + 1)
             if let next = try sourceScan.firstEntry(in: source, rest) {
-                identities.avoid(seen, targetChanges, from: next)
+                identities.renumber(above: seen, targetChanges, from: next)
             }
         }
         if target.end > 1, source.row.entries > 0 { try readTarget(&targetScan) }

@@ -49,7 +49,13 @@ struct RemovalOptions: ParsableArguments {
         guard yes else {
             // End the suggested command at the last match, so that it spares entries that are appended later.
             if selection.positions.isEmpty, last > 0 { selection.to = last }
-            return try printPlan(action, selection, found, digest, try inFlightWarning(queue, argument.path))
+            return try printPlan(
+                action,
+                selection: selection,
+                found: found,
+                digest: digest,
+                warning: try inFlightWarning(queue, argument.path)
+            )
         }
         try binding.check(digest)
         let cause = LeadCause(by: "", reason: cause.reason ?? "")
@@ -96,10 +102,10 @@ struct RemovalOptions: ParsableArguments {
 
     private func printPlan(
         _ action: Removal.Action,
-        _ selection: EntrySelection,
-        _ found: SelectedEntries,
-        _ digest: PlanDigest,
-        _ warning: String?
+        selection: EntrySelection,
+        found: SelectedEntries,
+        digest: PlanDigest,
+        warning: String?
     )
         throws
     {

@@ -59,7 +59,7 @@ struct Drain: AsyncParsableCommand {
                 .usage,
                 "The output is a terminal or another device, so the entries would be lost. Nothing was removed. "
                     + "Write them to a file, read them with 'holdfast records', or add --yes to discard them.",
-                next: Advice.typed() + " > \(region).jsonl"
+                next: Advice.typedCommand() + " > \(region).jsonl"
             )
         }
         let output = Output()
@@ -79,7 +79,7 @@ struct Drain: AsyncParsableCommand {
                 )
                 lost = try await reportLostEntries(store, since: lost)
                 guard !step.entries.isEmpty else { break }
-                try await take(&step, store, printer, output, signals)
+                try await drainBatch(&step, store: store, printer: printer, output: output, signals: signals)
                 left -= UInt64(step.entries.count)
                 StoreProgress.note(.remove, signals.account.entries, of: min(queue.entries, limit ?? max ?? .max))
             }
@@ -91,27 +91,30 @@ struct Drain: AsyncParsableCommand {
     /// Prints one batch of entries from the head of the queue, and then removes them from the queue.
     ///
     /// If only some of them could be written safely, this removes those and then throws.
-    private func take(
+    private func drainBatch(
         _ step: inout ReplayStore.Head,
-        _ store: StoreAccess,
-        _ printer: ListPrinter,
-        _ output: Output,
-        _ signals: DrainSignals
+        store: StoreAccess,
+        printer: ListPrinter,
+        output: Output,
+        signals: DrainSignals
     ) async throws {
-        signals.prints(step.entries.firstPosition...step.entries.lastPosition)
+        signals.willPrint(step.entries.firstPosition...step.entries.lastPosition)
         let (safe, failure) = print(step.entries, printer, output)
         if safe > 0 {
             step.entries = step.entries[0..<safe]
-            signals.takes()
-            defer { signals.ended() }
+            signals.willRemove()
+            defer { signals.removalEnded() }
             do throws(HoldfastError) {
                 let last = FailoverCommand.QueuePlace(queue: step.queue, position: step.entries.lastPosition)
-                signals.took(try await store.execute(.take(region, through: last)).acknowledged, through: last.position)
+                signals.didRemove(
+                    try await store.execute(.take(region, through: last)).acknowledged,
+                    through: last.position
+                )
             } catch {
-                throw telling(Failure(error.at(argument.store)), signals.account, isKnown: !error.isInDoubt)
+                throw addingProgress(to: Failure(error.at(argument.store)), signals.account, isKnown: !error.isInDoubt)
             }
         }
-        if let failure { throw telling(failure, signals.account) }
+        if let failure { throw addingProgress(to: failure, signals.account) }
     }
 
     /// Prints entries; returns how many were synced to disk or read from the pipe, and the error that stopped the rest.
@@ -158,7 +161,7 @@ struct Drain: AsyncParsableCommand {
     /// Extends the error with a report of which entries have been removed and which are still queued.
     ///
     /// `isKnown`: Whether it is certain that the entries of the failed step are still queued.
-    private func telling(_ error: any Error, _ account: DrainProgress, isKnown: Bool = true) -> any Error {
+    private func addingProgress(to error: any Error, _ account: DrainProgress, isKnown: Bool = true) -> any Error {
         switch error {
         case var failure as Failure:
             failure.message += " Region \(region): \(account.sentence)"

@@ -26,10 +26,10 @@ final class DrainSignals: Sendable {
         self.region = region
         signals = await Signals(Interruption.signals)
         // This task runs until the process ends, because the drain can block on its output.
-        Task { for await number in signals.numbers { obey(number) } }
+        Task { for await number in signals.numbers { handleSignal(number) } }
     }
 
-    private func obey(_ number: CInt) {
+    private func handleSignal(_ number: CInt) {
         state.withLock { state in
             guard state.hasPrinted else { System.end(bySignal: number) }
             guard state.first != nil else {
@@ -49,18 +49,16 @@ final class DrainSignals: Sendable {
 
     func begin(queued: UInt64) { state.withLock { $0.account.queued = queued } }
 
-    func prints(_ positions: ClosedRange<UInt64>) {
+    func willPrint(_ positions: ClosedRange<UInt64>) {
         state.withLock { state in
             state.hasPrinted = true
             state.account.printing = positions
         }
     }
 
-    /// Records that the removal of the printed entries starts.
-    func takes() { state.withLock { $0.isTaking = true } }
+    func willRemove() { state.withLock { $0.isTaking = true } }
 
-    /// Records that the removal succeeded.
-    func took(_ receipt: AcknowledgeReceipt, through position: UInt64) {
+    func didRemove(_ receipt: AcknowledgeReceipt, through position: UInt64) {
         state.withLock { state in
             state.account.entries += receipt.acknowledged
             state.account.last = position
@@ -70,7 +68,7 @@ final class DrainSignals: Sendable {
     }
 
     /// Records that the removal has succeeded or failed, and exits if a second signal arrived in the meantime.
-    func ended() {
+    func removalEnded() {
         state.withLock { state in
             state.isTaking = false
             if let second = state.second { Interruption.end(with: interrupted(second, state)) }

@@ -126,7 +126,7 @@ struct Replay: AsyncParsableCommand {
             await turns.close()
             throw (error as? HoldfastError)?.at(argument.store) ?? error
         }
-        try summary.lookUp(argument.store)
+        try summary.readLosses(from: argument.store)
         if once, case .signalled(let number?) = end, summary.left > 0, summary.lost == 0 {
             let members = [("region", region.json), ("summary", summary.json)]
             throw Interrupted(

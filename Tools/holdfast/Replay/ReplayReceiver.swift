@@ -104,7 +104,7 @@ final class ReplayReceiver: Sendable {
     func endProgress() { state.withLock { $0.progress?.end() } }
 
     /// Records that the replay is shutting down, so that a killed command is not reported as a timeout.
-    func noteEnd() { state.withLock { $0.isEnding = true } }
+    func markShuttingDown() { state.withLock { $0.isEnding = true } }
 
     /// Sends a batch; returns when the region has received it.
     func send(_ batch: ReplayBatch) async throws {
@@ -126,7 +126,9 @@ final class ReplayReceiver: Sendable {
         do {
             try await send()
         } catch let declined as BatchDeclined {
-            if isVerbose { report(batch, "declined", milliseconds(), declined.description) }
+            if isVerbose {
+                report(batch, outcome: "declined", milliseconds: milliseconds(), reason: declined.description)
+            }
             throw declined
         } catch let cancelled as CancellationError where isPipelined {
             throw cancelled
@@ -140,9 +142,9 @@ final class ReplayReceiver: Sendable {
             state.tally.received += 1
             state.entries += UInt64(batch.entries.count)
             state.failuresInRow = 0
-            state.progress?.noteStep(state.entries, done: Int64(clamping: state.entries))
+            state.progress?.updateStep(state.entries, done: Int64(clamping: state.entries))
         }
-        if isVerbose { report(batch, "received", milliseconds()) }
+        if isVerbose { report(batch, outcome: "received", milliseconds: milliseconds()) }
     }
 
     /// Counts and reports a failed send, and returns the error to throw to the `ReplayService`.
@@ -167,7 +169,9 @@ final class ReplayReceiver: Sendable {
             state.tally.lastFailure = failed
             return (state.countFailure(), state.failures, failed)
         }
-        if isVerbose || isReported { report(batch, failed.outcome, milliseconds, failed.reason, failure: number) }
+        if isVerbose || isReported {
+            report(batch, outcome: failed.outcome, milliseconds: milliseconds, reason: failed.reason, failure: number)
+        }
         return error
     }
 
@@ -224,16 +228,16 @@ final class ReplayReceiver: Sendable {
         } catch {
             throw RegionUnavailable("the command could not be started: \(error.description)", isUnreachable: true)
         }
-        try judge(left, input)
+        try checkOutcome(left, input)
     }
 
-    private func judge(_ left: ShellCommand.Outcome, _ input: [UInt8]) throws {
+    private func checkOutcome(_ left: ShellCommand.Outcome, _ input: [UInt8]) throws {
         let line = Self.text(left.lastLine)
         let said = line.isEmpty ? "" : ": \(line)"
         switch left.ending {
         case .signalled(9) where Task.isCancelled: throw CancellationError()
         case .signalled(let number): throw RegionUnavailable("signal \(number) ended the command\(said)")
-        case .exited(0): try checkRead(left.inputRead, input)
+        case .exited(0): try checkInputWasRead(left.inputRead, input)
         case .exited(let code) where meansUnreachable(code):
             // Exit code 75 (EX_TEMPFAIL) can also mean that the region is overloaded. With any other of these codes, a
             // command that read none of its input cannot have sent anything, so the region counts as unreachable.
@@ -256,7 +260,7 @@ final class ReplayReceiver: Sendable {
 
     /// Throws if a command reported success without reading all of its input; a command that read nothing only causes a
     /// warning.
-    private func checkRead(_ read: Int, _ input: [UInt8]) throws {
+    private func checkInputWasRead(_ read: Int, _ input: [UInt8]) throws {
         guard read > 0 else {
             let hasReported = state.withLock { state in
                 defer { state.hasWarnedOfUnreadInput = true }
@@ -296,9 +300,9 @@ final class ReplayReceiver: Sendable {
 
     private func report(
         _ batch: ReplayBatch,
-        _ outcome: String,
-        _ milliseconds: UInt64,
-        _ reason: String? = nil,
+        outcome: String,
+        milliseconds: UInt64,
+        reason: String? = nil,
         failure: UInt64 = 0
     ) {
         let members: [(String, JSON)] = [

@@ -66,13 +66,13 @@ final class ReplayRun: Sendable {
     func send(_ signals: Signals) async throws -> End {
         try await withThrowingTaskGroup(of: Event.self) { group in
             // From here on, a cancelled send is due to the shutdown and must not be reported as a timeout.
-            defer { receiver.noteEnd() }
+            defer { receiver.markShuttingDown() }
             group.addTask { [service] in
                 try await service.run()
                 return .ended
             }
-            group.addTask { await self.watch() }
-            group.addTask { await self.obey(signals) }
+            group.addTask { await self.waitForStopCondition() }
+            group.addTask { await self.handleSignals(signals) }
             var end: End?
             while let event = try await group.next() {
                 switch event {
@@ -82,7 +82,7 @@ final class ReplayRun: Sendable {
                     return end ?? .signalled(firstSignal.withLock { $0 })
                 case .stop(.cancelled):
                     end = .cancelled
-                    receiver.noteEnd()
+                    receiver.markShuttingDown()
                     group.cancelAll()
                 case .stop(let reason):
                     end = end ?? reason
@@ -94,11 +94,11 @@ final class ReplayRun: Sendable {
     }
 
     /// Shuts the service down at the first signal, and returns at the second one.
-    private func obey(_ signals: Signals) async -> Event {
+    private func handleSignals(_ signals: Signals) async -> Event {
         for await number in signals.numbers {
             guard firstSignal.withLock({ $0 }) == nil else { return .stop(.cancelled) }
             firstSignal.withLock { $0 = number }
-            receiver.noteEnd()
+            receiver.markShuttingDown()
             service.shutDown()
         }
         return .nothing
@@ -106,7 +106,7 @@ final class ReplayRun: Sendable {
 
     /// Returns when the replay should stop: the queue is empty, the replay is paused, standard output is closed, or no
     /// entry leaves the queue for too long.
-    private func watch() async -> Event {
+    private func waitForStopCondition() async -> Event {
         var reportedPause: Pause?
         var trouble: StoreFailure?
         var head: UInt64?
@@ -125,7 +125,7 @@ final class ReplayRun: Sendable {
             if receiver.isOutputClosed { return .stop(.outputClosed) }
             if let reason = receiver.misdirected { return .stop(.misdirected(reason)) }
             if once, queue.entries == 0 { return .stop(.empty) }
-            if let error = lasting(&trouble) { return .stop(.storeFailed(error)) }
+            if let error = fatalStoreError(&trouble) { return .stop(.storeFailed(error)) }
             let pause = Pause(queue, now: turns.now)
             if once, let pause { return .stop(.paused(pause.reason)) }
             if let pause, pause != reportedPause { receiver.report(pause) }
@@ -158,7 +158,7 @@ final class ReplayRun: Sendable {
     }
 
     /// Returns the store's current error if it must end the replay; otherwise prints it, if it is new, and returns nil.
-    private func lasting(_ trouble: inout StoreFailure?) -> HoldfastError? {
+    private func fatalStoreError(_ trouble: inout StoreFailure?) -> HoldfastError? {
         guard let status = service.status(of: turns.region), let error = status.storeError else {
             trouble = nil
             return nil

@@ -20,22 +20,22 @@ struct ReplaySummary: Sendable {
     /// The maximum number of ranges that the summary lists; the counts include all entries.
     private static let rangesNamed = 1000
 
-    private func grown(_ counter: (QueueStatistics) -> UInt64) -> UInt64 {
+    private func increase(of counter: (QueueStatistics) -> UInt64) -> UInt64 {
         let (old, new) = (counter(before), counter(after))
         return new > old ? new - old : 0
     }
 
     private var region: RegionID { after.region }
-    private var received: UInt64 { grown(\.acknowledged) }
-    private var parked: UInt64 { grown(\.dead) }
+    private var received: UInt64 { increase(of: \.acknowledged) }
+    private var parked: UInt64 { increase(of: \.dead) }
     var left: UInt64 { after.entries }
     /// The number of entries that were found damaged or missing during the replay.
-    var lost: UInt64 { grown(\.lost) }
+    var lost: UInt64 { increase(of: \.lost) }
     /// The number of entries that were dropped from the queue during the replay, for example by a limit.
-    private var dropped: UInt64 { grown(\.dropped) }
+    private var dropped: UInt64 { increase(of: \.dropped) }
 
     /// Reads which positions were lost or dropped.
-    mutating func lookUp(_ store: String) throws {
+    mutating func readLosses(from store: String) throws {
         guard lost > 0 || dropped > 0 else { return }
         var found: [Gone] = []
         try StoreReader.open(store).ledger(of: region) { item in

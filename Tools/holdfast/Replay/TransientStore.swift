@@ -71,14 +71,19 @@ final class TransientStore: ReplayQueues {
             // delivers to the region itself.
             let epoch = store.isOwn ? nil : try await store.head(of: region, entriesMax: 0, bytesMax: 0).epoch
             let stored = try await store.state()
-            return TransientStore(region, sending, stored, State(store: store, epoch: epoch ?? stored.machine.epoch))
+            return TransientStore(
+                region: region,
+                sending: sending,
+                stored: stored,
+                state: State(store: store, epoch: epoch ?? stored.machine.epoch)
+            )
         } catch {
             await store.close()
             throw (error as? HoldfastError)?.at(path) ?? error
         }
     }
 
-    private init(_ region: RegionID, _ sending: FileLock?, _ stored: StoreState, _ state: State) {
+    private init(region: RegionID, sending: FileLock?, stored: StoreState, state: State) {
         let configuration = stored.machine.configuration
         storeID = stored.superblock.store
         (given, self.region, self.sending, self.state) = (state.store.path, region, sending, Lock(state))
@@ -113,7 +118,7 @@ final class TransientStore: ReplayQueues {
     // MARK: Opening and closing
 
     /// Opens the store if necessary; use the result before the next wait, which can close the store.
-    private func opened() async throws(HoldfastError) -> StoreAccess {
+    private func openIfNeeded() async throws(HoldfastError) -> StoreAccess {
         let now = state.withLock { $0 }
         if now.isOpen { return now.store }
         let free = (System.monotonicNanoseconds - now.since) / 1_000_000
@@ -131,7 +136,7 @@ final class TransientStore: ReplayQueues {
     }
 
     /// Closes the store; a connection to a service stays open, because it blocks no other process.
-    private func letGo() async {
+    private func releaseStore() async {
         let now = state.withLock { $0 }
         guard now.isOpen, now.store.isOwn else { return }
         await now.store.close()
@@ -147,21 +152,21 @@ final class TransientStore: ReplayQueues {
         let isHeldLong = (System.monotonicNanoseconds - now.since) / 1_000_000 >= Self.heldMilliseconds
         switch part {
         case .wait(let milliseconds):
-            if isHeldLong || milliseconds >= Self.waitMilliseconds { await letGo() }
+            if isHeldLong || milliseconds >= Self.waitMilliseconds { await releaseStore() }
         case .send where sending == nil: break
         case .send(let hasFailed):
-            if isHeldLong { await letGo() }
+            if isHeldLong { await releaseStore() }
             guard !isHeldLong else { break }
             // Close the store if the send is slow. Leaving this scope when the send ends cancels the timer.
-            async let _: Void = letGo(after: hasFailed ? Self.sendMilliseconds : Int64(Self.heldMilliseconds))
+            async let _: Void = releaseStore(after: hasFailed ? Self.sendMilliseconds : Int64(Self.heldMilliseconds))
             return await body()
         }
         return await body()
     }
 
-    private func letGo(after milliseconds: Int64) async {
+    private func releaseStore(after milliseconds: Int64) async {
         guard (try? await Task.sleep(for: .milliseconds(milliseconds))) != nil else { return }
-        await letGo()
+        await releaseStore()
     }
 
     // MARK: The lock for sending
@@ -212,7 +217,7 @@ extension TransientStore {
         entriesMax: Int,
         bytesMax: Int
     ) async throws(HoldfastError) -> ReplayStore.Head {
-        let head = try await opened().head(of: region, from: position, entriesMax: entriesMax, bytesMax: bytesMax)
+        let head = try await openIfNeeded().head(of: region, from: position, entriesMax: entriesMax, bytesMax: bytesMax)
         state.withLock { $0.epoch = head.epoch }
         return head
     }
@@ -227,7 +232,7 @@ extension TransientStore {
         adding puts: [Int]
     ) async throws(HoldfastError) -> FailoverOutcome {
         defer { signal.wakeAll() }
-        return try await opened().execute(command, ["rowBytes": puts.isEmpty ? nil : puts])
+        return try await openIfNeeded().execute(command, ["rowBytes": puts.isEmpty ? nil : puts])
     }
 
     func recordHeartbeat(from region: RegionID) async {

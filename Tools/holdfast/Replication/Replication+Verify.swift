@@ -68,7 +68,7 @@ extension Replication {
                 _ = try state.requireWAL(argument.store)
                 guard state.comparison.cursor != before else { continue }
                 advancedAt = System.elapsedMilliseconds
-                progress.noteStep(state.comparison.rows, done: Int64(clamping: state.comparison.rows))
+                progress.updateStep(state.comparison.rows, done: Int64(clamping: state.comparison.rows))
             }
             return state
         }

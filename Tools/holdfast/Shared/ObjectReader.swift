@@ -72,7 +72,7 @@ struct ObjectReader {
             throw Failure(reading: name, error)
         }
         bytesRead += Int64(piece.count)
-        try take(piece)
+        try feed(piece)
     }
 
     /// Returns and clears the raw bytes read from an input that is not text.
@@ -82,9 +82,9 @@ struct ObjectReader {
     }
 
     /// Treats the input as ended without reading more, so that a buffered incomplete object is returned as it is.
-    mutating func truncate() { try? take([]) }
+    mutating func truncate() { try? feed([]) }
 
-    private mutating func take(_ piece: [UInt8]) throws(Failure) {
+    private mutating func feed(_ piece: [UInt8]) throws(Failure) {
         isAtEnd = piece.isEmpty
         guard undecoded == nil else {
             undecoded = piece

@@ -92,7 +92,7 @@ extension ScenarioCommand {
         }
         through = try fields.unsigned("through") ?? 0
         maximumPending = try fields.unsigned("maximumPending") ?? 0
-        force = try fields.truth("force") ?? false
+        force = try fields.boolean("force") ?? false
         ifEpoch = try fields.unsigned("ifEpoch")
     }
 
@@ -168,7 +168,7 @@ struct ScenarioFields {
 
     func text(_ name: String) throws(BadCommand) -> String? { try value(name, \.stringValue, "a string") }
 
-    func truth(_ name: String) throws(BadCommand) -> Bool? { try value(name, \.boolValue, "true or false") }
+    func boolean(_ name: String) throws(BadCommand) -> Bool? { try value(name, \.boolValue, "true or false") }
 
     func unsigned(_ name: String) throws(BadCommand) -> UInt64? {
         try value(name, \.unsignedValue, "a whole number from 0 to \(UInt64.max)")

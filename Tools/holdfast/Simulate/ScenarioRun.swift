@@ -15,9 +15,9 @@ final class ScenarioRun {
     /// Runs a command, and returns its response.
     ///
     /// - Throws: System errors, such as a full disk. A refused command produces a response, not an error.
-    func answer(to object: InputObject) async throws -> JSON {
+    func respond(to object: InputObject) async throws -> JSON {
         do {
-            return .object([("ok", .object(try await carryOut(try ScenarioCommand(object))))])
+            return .object([("ok", .object(try await execute(try ScenarioCommand(object))))])
         } catch let error as BadCommand {
             invalid = invalid ?? (0, object.place(), error.message)
             invalid?.count += 1
@@ -33,7 +33,7 @@ final class ScenarioRun {
         directory = nil
     }
 
-    private func carryOut(_ command: ScenarioCommand) async throws -> [(String, JSON)] {
+    private func execute(_ command: ScenarioCommand) async throws -> [(String, JSON)] {
         guard controller != nil || command.word == .configure else {
             throw BadCommand(#"The first command is "configure": there is no deployment yet."#)
         }
@@ -46,7 +46,7 @@ final class ScenarioRun {
         guard let controller else { preconditionFailure("'\(command.word.rawValue)' without a controller") }
         let region = NamedRegion(command.region, outside: controller.configuration.regions)
         do throws(HoldfastError) {
-            return try await Self.carryOut(command, region.id, controller)
+            return try await Self.execute(command, region.id, controller)
         } catch {
             throw try Refusal(error, invalidRegion: region)
         }
@@ -121,7 +121,7 @@ final class ScenarioRun {
 
     // MARK: Other commands
 
-    private static func carryOut(
+    private static func execute(
         _ command: ScenarioCommand,
         _ region: RegionID,
         _ controller: RegionFailoverController

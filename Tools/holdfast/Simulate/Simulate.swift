@@ -40,7 +40,7 @@ struct Simulate: AsyncParsableCommand {
             while let object = try source.next() {
                 // Skip the rest of an oversized object; its first part has already produced a response.
                 guard !object.isRest else { continue }
-                try output.line(try await run.answer(to: object))
+                try output.line(try await run.respond(to: object))
                 // Flush each response, because the process that writes the input may be waiting for it.
                 try output.flush()
             }

@@ -48,7 +48,7 @@ struct PlanDigest {
     }
 
     /// Completes a command line, by default the one that was typed, so that it applies exactly this plan.
-    func applied(by command: String = Advice.typed(without: "--if-plan")) -> String {
+    func applied(by command: String = Advice.typedCommand(without: "--if-plan")) -> String {
         "\(command) --if-plan \(text) --yes"
     }
 }

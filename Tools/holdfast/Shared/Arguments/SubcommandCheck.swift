@@ -55,7 +55,7 @@ enum SubcommandCheck {
                 continue
             }
             if word == "help" { return }
-            let meant = meant(by: word, path, known).map { "'\(path) \($0)'" }
+            let meant = suggestions(for: word, path, known).map { "'\(path) \($0)'" }
             throw Failure(
                 .usage,
                 "'\(path)' has no subcommand '\(word)'."
@@ -72,7 +72,7 @@ enum SubcommandCheck {
     }
 
     /// The subcommands that the user may have meant by an unknown word after `path`; empty if none is likely.
-    private static func meant(by word: String, _ path: String, _ known: [Subcommand]) -> [String] {
+    private static func suggestions(for word: String, _ path: String, _ known: [Subcommand]) -> [String] {
         let same = (meanings[path] ?? [:]).filter { $0.value.split(separator: " ").contains(word[...]) }.map(\.key)
         if !same.isEmpty { return same }
         // The word may be a nested subcommand without its group, such as 'pause' for 'region pause'.

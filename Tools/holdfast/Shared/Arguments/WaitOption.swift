@@ -30,7 +30,7 @@ struct WaitOption: ParsableArguments {
     /// The settings for waiting on the lock of `store`: the timeout from `--wait`, and a notice for long waits.
     ///
     /// The notice goes to standard error, and names the process that has the store open.
-    static func patience(with store: String) -> LockWait {
+    static func lockWait(for store: String) -> LockWait {
         LockWait(milliseconds: UInt64(milliseconds)) {
             guard HoldfastTool.takesText else { return }
             let user = try? DirectoryLock.exclusiveHolder(of: store)
@@ -48,7 +48,7 @@ struct WaitOption: ParsableArguments {
     static func reserve(_ store: String, endsBySignals: Bool = true, until isOver: (() -> Bool)? = nil)
         throws(HoldfastError)
     {
-        var patience = patience(with: store)
+        var patience = lockWait(for: store)
         patience.isOver = isOver
         func wait() -> Result<Void, HoldfastError> {
             Result { () throws(HoldfastError) in try StoreReservation.acquire(store, patience) }

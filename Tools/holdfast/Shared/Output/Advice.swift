@@ -38,8 +38,8 @@ extension HoldfastError {
         case .needsResync: region.map { "holdfast region clear-resync \(store) --region \($0)" }
         case .full, .replayPending, .positionOutOfRange: "holdfast queues \(store)"
         // Suggest the same command with a long `--wait`, so that it runs once the other process closes the store.
-        case .inUse where Advice.canForwardChanges: Advice.typed(without: "--wait") + " --wait 1h"
-        case .backup: "holdfast restore \(store) --to \(Advice.beside(path, "-restored")) --yes"
+        case .inUse where Advice.canForwardChanges: Advice.typedCommand(without: "--wait") + " --wait 1h"
+        case .backup: "holdfast restore \(store) --to \(Advice.siblingPath(path, "-restored")) --yes"
         default: nil
         }
     }
@@ -62,14 +62,14 @@ extension HoldfastError {
                 "The file system is mounted read-only, so nothing can be written to it. Mount it for writing, or use a "
                 + "path on another file system."
         case (.notFound, let path?) where reason == nil && !Advice.mayMakeStore(at: path):
-            message = Advice.missing(path, message)
+            message = Advice.missingStoreMessage(path, message)
         case (.unknownRegion, _):
             let names = path.map(Advice.regions) ?? []
             message =
                 "Region '\(region?.rawValue ?? "")' is not part of this deployment"
                 + (names.isEmpty ? ". Check its spelling." : ", whose regions are \(names.text).")
             if !names.isEmpty { more.append(("regions", names.json)) }
-        case (.identityBelowFloor, _): message += Advice.floor(floor)
+        case (.identityBelowFloor, _): message += Advice.belowFloorAdvice(floor)
         case (.inUse, _)
         where Advice.canForwardChanges
             && text.parts.contains(where: { if case .owner = $0.meaning { true } else { false } }):
@@ -81,7 +81,7 @@ extension HoldfastError {
             message += " A store cannot be compacted while it is in use, so stop that process first."
         default: break
         }
-        if let path, reason != .copy { message = Advice.naming(path, message) }
+        if let path, reason != .copy { message = Advice.insertingPath(path, message) }
         return (message, more)
     }
 }
@@ -97,7 +97,7 @@ enum Advice {
     /// The command line as it was typed, quoted for the shell, leaving out `option` and its value if one is given.
     ///
     /// `replacements`: For each argument that was wrong, the one to print instead.
-    static func typed(without option: String? = nil, replacing replacements: [String: String] = [:]) -> String {
+    static func typedCommand(without option: String? = nil, replacing replacements: [String: String] = [:]) -> String {
         var words: [String] = ["holdfast"]
         var skips = false
         for word in CommandLine.arguments.dropFirst().map({ replacements[$0] ?? $0 }) {
@@ -123,7 +123,7 @@ enum Advice {
     }
 
     /// The message for a path without a store, where `init` is not suggested; `said` is the library's message.
-    fileprivate static func missing(_ path: String, _ said: String) -> String {
+    fileprivate static func missingStoreMessage(_ path: String, _ said: String) -> String {
         if let refusal = PlugSnapshot.refusal(of: path) { return refusal.message }
         let isRestore = HoldfastTool.subcommand == "restore"
         if isRestore, let advice = BackupFile.advice(for: path) { return advice }
@@ -143,14 +143,14 @@ enum Advice {
     ///
     /// The library does not know the paths on the command line. Its messages use the placeholders STORE for the store
     /// and NEW for a new directory, or name only the subcommand.
-    static func naming(_ path: String, _ text: String) -> String {
+    static func insertingPath(_ path: String, _ text: String) -> String {
         let store = shellQuoted(path)
         var text = text.replacing(/(holdfast [a-z]+(?: [a-z-]+)?) STORE( --to NEW)?/) { match in
-            "\(match.output.1) \(store)" + (match.output.2 == nil ? "" : " --to \(beside(path, "-recovered"))")
+            "\(match.output.1) \(store)" + (match.output.2 == nil ? "" : " --to \(siblingPath(path, "-recovered"))")
         }
         let wholes = [
-            ("compact", "--in-place --yes"), ("backup", "--to \(beside(path, "-backup"))"),
-            ("restore", "--to \(beside(path, "-restored")) --yes"), ("init", newRegions),
+            ("compact", "--in-place --yes"), ("backup", "--to \(siblingPath(path, "-backup"))"),
+            ("restore", "--to \(siblingPath(path, "-restored")) --yes"), ("init", newRegions),
         ]
         for (subcommand, rest) in wholes {
             text.replace("'holdfast \(subcommand)'", with: "'holdfast \(subcommand) \(store) \(rest)'")
@@ -159,7 +159,7 @@ enum Advice {
     }
 
     /// The store's path with `ending` added to its name, quoted for the shell.
-    static func beside(_ path: String, _ ending: String) -> String {
+    static func siblingPath(_ path: String, _ ending: String) -> String {
         // Remove trailing slashes, which shell completion adds, so that the result is a sibling and not a child.
         var path = Substring(path)
         while path.hasSuffix("/"), path.count > 1 { path.removeLast() }
@@ -172,7 +172,7 @@ enum Advice {
     /// The advice for a write whose identity is at or below `floor`.
     ///
     /// The floor is the highest identity that has been evicted from the region's deduplication state.
-    fileprivate static func floor(_ floor: WriteIdentity?) -> String {
+    fileprivate static func belowFloorAdvice(_ floor: WriteIdentity?) -> String {
         let next = floor.map { ", such as \($0.incarnation &+ 1)" } ?? ""
         return " Do not append a write again that the region may have received already. A new write needs an identity "
             + "within that window: a greater sequence, or a greater incarnation\(next), on its line, or by --incarnation "
@@ -205,7 +205,7 @@ enum Advice {
     /// A sentence that describes an option's valid values, if `parserText` says that its value is invalid; else nil.
     ///
     /// This matches on the message, because the argument parser exposes only the text of its errors.
-    static func valid(_ parserText: String) -> String? {
+    static func validValuesHint(_ parserText: String) -> String? {
         guard let match = parserText.firstMatch(of: /is invalid for '(--[a-z-]+) <([a-z]+)>'/) else { return nil }
         let limits: Set<Substring> = [
             "--entries", "--bytes", "--age", "--share", "--total-entries", "--total-bytes", "--rate", "--bytes-rate",

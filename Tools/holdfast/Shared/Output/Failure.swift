@@ -158,7 +158,7 @@ extension HoldfastTool {
             let said = message(for: error)
             // The parser's own text says what is wrong. Outside JSON, add the usage and the help command.
             let text = wantsJSON ? said : wrappingUsage(String(fullMessage(for: error).trimmingPrefix("Error: ")))
-            let valid = Advice.valid(said).map { ". \($0)" } ?? ""
+            let valid = Advice.validValuesHint(said).map { ". \($0)" } ?? ""
             return Failure(
                 exitCode(for: error) == .validationFailure ? .usage : .other,
                 text.replacing(said, with: said + valid, maxReplacements: 1)

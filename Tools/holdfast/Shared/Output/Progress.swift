@@ -25,12 +25,12 @@ struct Progress {
     /// Updates the line if `count`, the number of finished items, is a multiple of 64.
     ///
     /// `done`: The amount of work completed, in the unit of `newTotal`. That can be bytes while `count` counts entries.
-    mutating func note(_ count: UInt64, done: Int64, of newTotal: Int64? = nil) {
-        if count.isMultiple(of: 64) { noteStep(count, done: done, of: newTotal) }
+    mutating func update(_ count: UInt64, done: Int64, of newTotal: Int64? = nil) {
+        if count.isMultiple(of: 64) { updateStep(count, done: done, of: newTotal) }
     }
 
-    /// Like `note`, but for any `count`, which suits callers that report rarely; it redraws at most every 100 ms.
-    mutating func noteStep(_ count: UInt64, done: Int64, of newTotal: Int64? = nil) {
+    /// Like `update`, but for any `count`, which suits callers that report rarely; it redraws at most every 100 ms.
+    mutating func updateStep(_ count: UInt64, done: Int64, of newTotal: Int64? = nil) {
         guard isWanted else { return }
         let now = System.monotonicNanoseconds
         guard now - commandStarted > Self.second, now - max(started, printed) > Self.second / 10 else { return }
@@ -72,14 +72,14 @@ enum PassProgress {
     static func showing(_ body: () async throws -> Void) async rethrows {
         _ = started
         defer { erase() }
-        StoreProgress.observe { note($0, $1, of: $2) }
+        StoreProgress.observe { update($0, $1, of: $2) }
         try await body()
     }
 
     /// Stops showing passes, for a subcommand that draws a progress line of its own.
     static func hide() { StoreProgress.observe { _, _, _ in } }
 
-    private static func note(_ pass: StoreProgress.Pass, _ done: UInt64, of total: UInt64?) {
+    private static func update(_ pass: StoreProgress.Pass, _ done: UInt64, of total: UInt64?) {
         state.withLock { state in
             if state?.pass != pass || done < state?.done ?? 0 {
                 let drawnAt = state?.progress.printed ?? 0
@@ -87,7 +87,7 @@ enum PassProgress {
             }
             state?.done = done
             state?.total = total
-            state?.progress.noteStep(done, done: Int64(clamping: done), of: total.map { Int64(clamping: $0) })
+            state?.progress.updateStep(done, done: Int64(clamping: done), of: total.map { Int64(clamping: $0) })
         }
     }
 

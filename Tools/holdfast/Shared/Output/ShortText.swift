@@ -6,7 +6,7 @@ import TextFormats
 func shortDuration(_ milliseconds: Double) -> String {
     guard milliseconds < 8.64e11 else { return ">9999d" }
     let whole = Int64(max(0, milliseconds).rounded())
-    func pair(_ first: Int64, _ unit: String, _ second: Int64, _ smaller: String) -> String {
+    func pair(_ first: Int64, _ unit: String, and second: Int64, _ smaller: String) -> String {
         "\(first)\(unit)\(second < 10 ? "0" : "")\(second)\(smaller)"
     }
     let seconds = whole / 1000
@@ -14,9 +14,9 @@ func shortDuration(_ milliseconds: Double) -> String {
     case ..<1000: "\(whole)ms"
     case ..<9_950: "\(decimal(Double(whole) / 1000))s"
     case ..<60_000: "\(seconds)s"
-    case ..<3_600_000: pair(seconds / 60, "m", seconds % 60, "s")
-    case ..<86_400_000: pair(seconds / 3600, "h", seconds / 60 % 60, "m")
-    case ..<8_640_000_000: pair(seconds / 86_400, "d", seconds / 3600 % 24, "h")
+    case ..<3_600_000: pair(seconds / 60, "m", and: seconds % 60, "s")
+    case ..<86_400_000: pair(seconds / 3600, "h", and: seconds / 60 % 60, "m")
+    case ..<8_640_000_000: pair(seconds / 86_400, "d", and: seconds / 3600 % 24, "h")
     default: "\(seconds / 86_400)d"
     }
 }

@@ -42,7 +42,7 @@ struct ClosedStore {
         // Do not create a LOCK file in a directory that has no store.
         guard FileSystem.exists(data) else { return nil }
         do {
-            switch try DirectoryLock.attemptShared(path, beside: data, WaitOption.patience(with: path)) {
+            switch try DirectoryLock.attemptShared(path, beside: data, WaitOption.lockWait(for: path)) {
             case .held(let lock): return lock
             case nil: return nil
             case .busy(let lastWriter):

@@ -18,7 +18,7 @@ extension PlugSnapshot {
         }
         if let directory = StoreLocation.directory(ofFile: path) {
             let message = "'\(path)' is only one file of a store. Give the store's directory, '\(directory)'."
-            return (message, Advice.typed(replacing: [path: directory]))
+            return (message, Advice.typedCommand(replacing: [path: directory]))
         }
         // `restore` recognises more kinds of files.
         if HoldfastTool.subcommand == "restore" { return nil }

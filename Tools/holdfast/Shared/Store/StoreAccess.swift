@@ -29,7 +29,7 @@ final class StoreAccess: StoreReading {
         async throws(HoldfastError)
     {
         self.path = path
-        control = Lock(try await Self.reach(path, endsBySignals: endsBySignals, isInterrupted))
+        control = Lock(try await Self.openOrConnect(path, endsBySignals: endsBySignals, isInterrupted))
     }
 
     private var present: any Control { control.withLock { $0 } }
@@ -46,7 +46,7 @@ final class StoreAccess: StoreReading {
     func read<Value: Sendable>(
         _ body: @escaping @Sendable (borrowing StoreView) throws(HoldfastError) -> Value
     ) async throws(HoldfastError) -> Value {
-        try await reaching { (control) throws(HoldfastError) in try await control.read(body) }
+        try await withReconnect { (control) throws(HoldfastError) in try await control.read(body) }
     }
 
     func state() async throws(HoldfastError) -> StoreState {
@@ -54,7 +54,7 @@ final class StoreAccess: StoreReading {
     }
 
     func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
-        try await reaching { (control) throws(HoldfastError) in try await control.answer(request) }
+        try await withReconnect { (control) throws(HoldfastError) in try await control.answer(request) }
     }
 
     /// Executes a command like the corresponding controller method; `more` holds additional request fields.
@@ -91,7 +91,8 @@ final class StoreAccess: StoreReading {
     // MARK: Finding the store
 
     /// Runs `body`; reconnects and repeats it if the service closed the connection before the request began.
-    private func reaching<Value>(_ body: (any Control) async throws(HoldfastError) -> Value) async throws(HoldfastError)
+    private func withReconnect<Value>(_ body: (any Control) async throws(HoldfastError) -> Value)
+        async throws(HoldfastError)
         -> Value
     {
         while true {
@@ -105,17 +106,17 @@ final class StoreAccess: StoreReading {
             // meantime, the restart would fail.
             let end = System.elapsedMilliseconds + WaitOption.milliseconds
             while !ControlClient.isListening(in: StoreLocation(path).socket), System.elapsedMilliseconds < end,
-                await Self.pause()
+                await Self.sleepBeforeRetry()
             {}
-            let next = try await Self.reach(path, endsBySignals: false)
+            let next = try await Self.openOrConnect(path, endsBySignals: false)
             self.control.withLock { $0 = next }
         }
     }
 
     /// Sleeps for 20 ms; returns false if the task is cancelled.
-    private static func pause() async -> Bool { (try? await Task.sleep(for: .milliseconds(20))) != nil }
+    private static func sleepBeforeRetry() async -> Bool { (try? await Task.sleep(for: .milliseconds(20))) != nil }
 
-    private static func reach(
+    private static func openOrConnect(
         _ path: String,
         endsBySignals: Bool,
         _ isInterrupted: @escaping @Sendable () -> Bool = { false }
@@ -129,7 +130,7 @@ final class StoreAccess: StoreReading {
                 if let service = try await ServiceControl.connect(path) { return service }
             } catch {
                 guard error.code == .closed || error.code == .overloaded, System.elapsedMilliseconds < end,
-                    await pause()
+                    await sleepBeforeRetry()
                 else { throw error.at(place.store) }
                 continue
             }
@@ -140,7 +141,7 @@ final class StoreAccess: StoreReading {
             }
             // Wait for the store's lock, but stop as soon as a control socket appears: the lock's holder may be a
             // service that is still starting, and the next iteration can then connect to it.
-            try await onQueue(DispatchQueue(label: "holdfast.wait")) { () throws(HoldfastError) in
+            try await runBlocking(on: DispatchQueue(label: "holdfast.wait")) { () throws(HoldfastError) in
                 try WaitOption.reserve(place.store, endsBySignals: endsBySignals) {
                     isInterrupted() || ControlClient.isListening(in: place.socket)
                 }
@@ -157,8 +158,8 @@ final class StoreAccess: StoreReading {
 }
 
 /// Runs blocking work on a dispatch queue, so that it does not block the cooperative thread pool.
-private func onQueue<Value: Sendable>(
-    _ queue: DispatchQueue,
+private func runBlocking<Value: Sendable>(
+    on queue: DispatchQueue,
     _ body: @escaping @Sendable () throws(HoldfastError) -> Value
 ) async -> Result<Value, HoldfastError> {
     await withCheckedContinuation { waiting in queue.async { waiting.resume(returning: Result(catching: body)) } }
@@ -201,7 +202,7 @@ private struct ServiceControl: Control {
     /// Connects to the control socket of the store at `path`; returns nil if no service listens on it.
     static func connect(_ path: String) async throws(HoldfastError) -> Self? {
         let (place, queue) = (StoreLocation(path), DispatchQueue(label: "holdfast.client"))
-        return try await onQueue(queue) { () throws(HoldfastError) in
+        return try await runBlocking(on: queue) { () throws(HoldfastError) in
             var codec: FrameCodec?
             // Allow a busy service some time to respond, even with `--wait 0s`.
             let patience = max(WaitOption.milliseconds, 5000)
@@ -230,7 +231,7 @@ private struct ServiceControl: Control {
 
     func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
         try await withTaskCancellationHandler {
-            await onQueue(queue) { () throws(HoldfastError) in try client.ask(request, report: report) }
+            await runBlocking(on: queue) { () throws(HoldfastError) in try client.ask(request, report: report) }
         } onCancel: {
             client.shutDown()
         }.get()
@@ -255,7 +256,7 @@ private struct RemoteControl: Control {
 
     static func connect(_ url: String) async throws(HoldfastError) -> Self {
         let queue = DispatchQueue(label: "holdfast.client")
-        return try await onQueue(queue) { () throws(HoldfastError) in
+        return try await runBlocking(on: queue) { () throws(HoldfastError) in
             let node = try RemoteNode(url)
             let codec = try node.openReader().codec
             let hello = try node.ask(ControlMessage("hello", ["version": ControlMessage.version]), within: 60_000)
@@ -269,11 +270,11 @@ private struct RemoteControl: Control {
     func read<Value: Sendable>(
         _ body: @escaping @Sendable (borrowing StoreView) throws(HoldfastError) -> Value
     ) async throws(HoldfastError) -> Value {
-        try await onQueue(queue) { () throws(HoldfastError) in try node.openReader().withSnapshot(body) }.get()
+        try await runBlocking(on: queue) { () throws(HoldfastError) in try node.openReader().withSnapshot(body) }.get()
     }
 
     func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
-        try await onQueue(queue) { () throws(HoldfastError) in try node.ask(request, within: -1) }.get()
+        try await runBlocking(on: queue) { () throws(HoldfastError) in try node.ask(request, within: -1) }.get()
     }
 
     func close() {}
