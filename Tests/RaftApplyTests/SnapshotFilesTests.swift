@@ -18,7 +18,7 @@ import Testing
         var (log, random) = (ConformanceLog(commands), SplitMix64(seed: 7))
         log.addRandom(commands, 20, &random)
         let source = try await open(path + "-source")
-        _ = try await source.apply(log.take())
+        _ = try await source.apply(log.takeNewEntries())
         let manifest = try await source.writeSnapshot(to: path)
         await source.close()
         return manifest

@@ -29,7 +29,7 @@ enum ReplicaTask {
             log.addRandom(commands, part, &random)
             left -= part
             let index = log.addDigest().index
-            var entries = log.take()[...]
+            var entries = log.takeNewEntries()[...]
             while !entries.isEmpty {
                 let batch = entries.prefix(Int.random(in: 1...400, using: &sizes))
                 _ = try await machine.apply(Array(batch))

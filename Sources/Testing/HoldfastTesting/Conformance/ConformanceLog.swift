@@ -23,8 +23,8 @@ package struct ConformanceLog {
         for _ in 0..<steps { add(commands.step) }
     }
 
-    /// Returns the entries that were added since the previous `take()`, and retains only the newest 200 entries.
-    package mutating func take() -> [LogEntry] {
+    /// Returns the entries that were added since the previous call, and retains only the newest 200 entries.
+    package mutating func takeNewEntries() -> [LogEntry] {
         let new = Array(entries[taken...])
         // Keep some entries, so that `addRandom` can repeat them.
         entries = entries.suffix(200)

@@ -144,7 +144,7 @@ struct LinearizabilitySearch<Model: SequentialModel> {
                 if phase == .optional, run >= runMax {
                     isCut = true
                 } else {
-                    step = take(operation, phase, isLimited: runMax < .max)
+                    step = linearize(operation, phase, isLimited: runMax < .max)
                 }
             }
             switch (step, operation) {
@@ -186,7 +186,7 @@ struct LinearizabilitySearch<Model: SequentialModel> {
     /// Appends an operation to the order, if the model allows it and it leads to an unvisited configuration.
     ///
     /// A configuration is a set of linearized operations together with the resulting state of the model.
-    private mutating func take(_ operation: Int, _ phase: Phase, isLimited: Bool) -> Step {
+    private mutating func linearize(_ operation: Int, _ phase: Phase, isLimited: Bool) -> Step {
         guard let after = ask(state, operation) else { return .impossible }
         let isKept = after == state
         if phase == .settling, !isKept { return .later }
