@@ -9,7 +9,7 @@ struct FileOwner {
     private let group: UInt32
     /// The permission bits; nil for the defaults of a new file.
     private let mode: UInt32?
-    /// The POSIX access ACL in the kernel's encoding, if there is one. The group bits of `mode` are then its mask.
+    /// The POSIX access ACL in the kernel's encoding, if there is one; the group bits of `mode` are then its mask.
     private let acl: [UInt8]?
 
     private static let aclAttribute = "system.posix_acl_access"
