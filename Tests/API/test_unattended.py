@@ -32,6 +32,10 @@ def probes(node: Node) -> list[int | None]:
     return [probe(node.port, path) for path in ["/live", "/ready", "/health"]]
 
 
+def acl(path: str) -> str:
+    return subprocess.check_output(["getfacl", "--omit-header", "--numeric", path], text=True)
+
+
 class UnattendedTest(ProgramTest):
     def test_a_log_that_nobody_reads_stops_nothing(self) -> None:
         pipe, receiver = self.directory / "pipe", self.receiver()
@@ -158,6 +162,26 @@ class UnattendedTest(ProgramTest):
             self.assertNotRegex(outcome.stderr, "NSCocoa|descriptor:|Error[(]")
         self.assertFalse(os.path.exists("new"))
         self.assertEqual([tool("queues", name).returncode for name in ["missing", "damaged"]], [66, 65])
+
+    def test_the_control_socket_gets_the_acl_of_the_data_file(self) -> None:
+        self.enterContext(contextlib.chdir(self.directory))
+        tool("init", "local", "--local", "us", "--regions", "us,eu").check_returncode()
+        subprocess.run(["setfacl", "--modify", f"user:{os.geteuid()}:rw", "local/data.mdb"], check=True)
+        self.local()
+        until(lambda: os.path.exists("local/control.sock") and os.stat("local/control.sock").st_mode & 0o070)
+        self.assertEqual(acl("local/control.sock"), acl("local/data.mdb"))
+
+    def test_a_container_keeps_an_inherited_acl_that_names_a_user_outside_it(self) -> None:
+        self.enterContext(contextlib.chdir(self.directory))
+        self.require_namespaces()
+        tool("init", "s", "--local", "us", "--regions", "us,eu").check_returncode()
+        entry = f"user:{os.geteuid() + 1}:rw-"
+        if subprocess.call(["setfacl", "--recursive", "--modify", f"{entry},default:{entry}", "s"]) != 0:
+            self.skipTest("This test needs a second user ID.")
+        before = acl("s/data.mdb")
+        compact = [PROGRAMS / "holdfast", "compact", "s", "--in-place", "--yes"]
+        subprocess.run(["unshare", "--map-root-user", *compact], capture_output=True, check=True)
+        self.assertEqual(acl("s/data.mdb"), before)
 
     def test_a_node_exports_every_metric_of_the_dashboard(self) -> None:
         used = set(re.findall(r"holdfast_\w+", (ROOT / "Packaging/grafana-dashboard.json").read_text()))

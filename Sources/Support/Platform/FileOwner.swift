@@ -43,7 +43,9 @@ struct FileOwner {
         // Without the data file's group and ACL, the group bits would grant access to the wrong users.
         var keepsGroupBits = try file.group() == group
         if keepsGroupBits, let acl {
-            keepsGroupBits = unsafe fsetxattr(file.descriptor, Self.aclAttribute, acl, acl.count, 0) == 0
+            // A container cannot set an ACL that names users outside it, but the file may have inherited one.
+            _ = unsafe fsetxattr(file.descriptor, Self.aclAttribute, acl, acl.count, 0)
+            keepsGroupBits = unsafe fgetxattr(file.descriptor, Self.aclAttribute, nil, 0) > 0
         }
         _ = fchmod(file.descriptor, keepsGroupBits ? mode : mode & ~0o070)
     }
@@ -59,8 +61,12 @@ struct FileOwner {
         {
             return
         }
-        let isGroup = unsafe lchown(path, user, group) == 0 || lchown(path, uid_t.max, group) == 0
-        let mode = (mode ?? 0o600) & (isGroup ? 0o777 : 0o707)
+        var keepsGroupBits = unsafe lchown(path, user, group) == 0 || lchown(path, uid_t.max, group) == 0
+        if keepsGroupBits, let acl {
+            _ = unsafe lsetxattr(path, Self.aclAttribute, acl, acl.count, 0)
+            keepsGroupBits = unsafe lgetxattr(path, Self.aclAttribute, nil, 0) > 0
+        }
+        let mode = (mode ?? 0o600) & (keepsGroupBits ? 0o777 : 0o707)
         guard unsafe fchmodat(AT_FDCWD, path, mode, AT_SYMLINK_NOFOLLOW) == 0 else {
             throw SystemError(call: "fchmodat", number: errno, path: path)
         }
