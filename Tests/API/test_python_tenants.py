@@ -12,6 +12,7 @@ from unittest import mock
 import django
 import holdfast
 import psycopg
+import psycopg2.extras
 import python_apps
 import sqlalchemy
 from django.db import transaction
@@ -21,6 +22,7 @@ from test_python_receiver import LINKS, post, run_script, scripts
 SCHEMAS = ("acme", "beta", "public")
 INSERT = "INSERT INTO users DEFAULT VALUES"
 LOOKUP = "SELECT FROM tenants"
+UNRECOGNISED = "SELECT set_config(name, 'acme', {}) FROM lower('ROLE') AS name"
 SEATS = "CREATE TABLE seats (id int CONSTRAINT seat UNIQUE DEFERRABLE)"
 
 
@@ -44,8 +46,8 @@ class TenantTest(unittest.TestCase):
     def connect(self) -> Any:
         return psycopg.connect(self.database)
 
-    def engine(self, driver: str) -> sqlalchemy.Engine:
-        engine = sqlalchemy.create_engine(python_apps.sqlalchemy_url(self.database, driver))
+    def engine(self, driver: str, **options: object) -> sqlalchemy.Engine:
+        engine = sqlalchemy.create_engine(python_apps.sqlalchemy_url(self.database, driver), connect_args=options)
         self.addCleanup(engine.dispose)
         return engine
 
@@ -122,12 +124,93 @@ class TenantTest(unittest.TestCase):
                     self.send(app, *[f"{LOOKUP}; {selection}; {INSERT}"] * 2)
                 self.assertEqual(self.take_rows(), [4, 0, 0])
 
-    def test_a_tenant_that_the_receiver_cannot_see_gets_one_warning(self) -> None:
-        app = self.receiver(self.connect, lambda handle, entry: psycopg.ClientCursor(handle).execute(entry.value))
-        with self.assertLogs("holdfast") as log:
+    def test_a_tenant_that_a_trigger_selects_ends_with_its_entry(self) -> None:
+        self.observer.execute("""
+            CREATE FUNCTION enter() RETURNS trigger LANGUAGE plpgsql
+            AS $$BEGIN SET LOCAL search_path = acme, public; RETURN NULL; END$$;
+            CREATE TRIGGER enter AFTER DELETE ON tenants EXECUTE FUNCTION enter()
+        """)
+        for app in self.receivers():
+            with self.assertNoLogs("holdfast"):
+                self.send(app, f"DELETE FROM tenants; {INSERT}", INSERT, f"SET LOCAL search_path = beta; {INSERT}")
+            self.assertEqual(self.take_rows(), [1, 1, 1])
+
+    def test_an_unrecognised_tenant_ends_with_its_entry(self) -> None:
+        for is_local, last in (True, "SELECT"), (False, "SELECT"), (True, "SET LOCAL ROLE acme"), (True, "RESET ROLE"):
+            for app in self.receivers():
+                with self.assertLogs("holdfast") as log:
+                    for _ in range(2):
+                        self.send(app, INSERT, f"{UNRECOGNISED.format(is_local)}; {INSERT}", INSERT, last)
+                self.assertEqual((self.take_rows(), len(log.output)), ([2, 0, 4], 1), (is_local, last))
+
+    def test_an_unrecognised_tenant_does_not_block_the_queue(self) -> None:
+        app, body = self.receiver(self.connect), scripts(f"{UNRECOGNISED.format(True)}; {INSERT}", LOOKUP)
+        post(app, body)
+        self.assertEqual((post(app, body), self.take_rows()), (200, [1, 0, 0]))
+
+    def send_on_other_cursors(self, selection: str, expected: list[int]) -> None:
+        def dictionary_cursor(session: Any) -> Any:
+            return session.connection().connection.cursor(cursor_factory=psycopg2.extras.RealDictCursor)
+
+        for source, cursor in (self.connect, psycopg.ClientCursor), (self.engine("psycopg2"), dictionary_cursor):
+            app = self.receiver(source, lambda handle, entry, cursor=cursor: cursor(handle).execute(entry.value))
+            with self.assertNoLogs("holdfast"):
+                self.send(app, f"{selection}; {INSERT}", INSERT)
+            self.assertEqual(self.take_rows(), expected)
+
+    def test_a_local_tenant_on_another_class_of_cursor_ends_with_its_entry(self) -> None:
+        self.send_on_other_cursors("SET LOCAL search_path = acme, public", [1, 0, 1])
+
+    def test_a_cached_tenant_on_another_class_of_cursor_stays(self) -> None:
+        self.send_on_other_cursors("SET search_path = acme, public", [2, 0, 0])
+
+    def test_a_cached_tenant_that_a_function_selects_stays(self) -> None:
+        body = "$$BEGIN EXECUTE 'SET search_path = acme, public';END$$"
+        self.send(self.receiver(self.connect), f"DO {body}", INSERT)
+        self.observer.execute(f"CREATE FUNCTION enter() RETURNS void LANGUAGE plpgsql AS {body}")
+        self.observer.execute("CREATE FUNCTION log_in() RETURNS void LANGUAGE sql AS 'SELECT enter()'")
+        for function in "enter", "log_in":
+            self.send(self.receiver(self.connect), f"SELECT {function}()", INSERT)
+        self.assertEqual(self.take_rows(), [3, 0, 0])
+
+    def test_a_set_without_effect_does_not_prolong_a_local_tenant(self) -> None:
+        for script in "SELECT 'Log in;set search_path first'", " SAVEPOINT s; SET search_path = beta; ROLLBACK TO s":
+            for app in self.receivers():
+                self.send(app, f"SET LOCAL search_path = acme, public;{script}; {INSERT}", INSERT)
+                self.assertEqual(self.take_rows(), [1, 0, 1], script)
+
+    def test_a_connection_of_psycopg2_keeps_its_class_of_cursor(self) -> None:
+        def apply(session: Any, _: object) -> None:
+            cursor = session.connection().connection.cursor()
+            cursor.execute("SELECT 1 AS one")
+            self.assertEqual(cursor.fetchone().one, 1)
+
+        engine = self.engine("psycopg2", connection_factory=psycopg2.extras.NamedTupleConnection)
+        self.send(self.receiver(engine, apply), "")
+
+    def test_a_second_receiver_on_a_connection_finds_the_applied_identities(self) -> None:
+        with self.connect() as connection:
             for _ in range(2):
-                self.send(app, f"SET LOCAL ROLE acme; {INSERT}")
-        self.assertEqual((["inherit" in line for line in log.output], self.take_rows()), ([True], [2, 0, 0]))
+                self.assertEqual(post(self.receiver(connection), scripts(f"SET search_path = acme; {INSERT}")), 200)
+        self.assertEqual(self.take_rows(), [1, 0, 0])
+
+    def put_django_behind_a_pooler(self) -> None:
+        port = psycopg.conninfo.conninfo_to_dict(self.enterContext(pgbouncer(self.database)))["port"]
+        address = {"HOST": "127.0.0.1", "PORT": port, "USER": "test", "OPTIONS": {}}
+        self.enterContext(mock.patch.dict(django.db.connections.settings["default"], address))
+
+    def test_a_second_worker_of_django_behind_a_pooler_finds_the_applied_identities(self) -> None:
+        self.put_django_behind_a_pooler()
+        for _ in range(2):
+            app = self.receiver(
+                holdfast.DjangoDatabase(), lambda *call: (run_script(*call), transaction.on_commit(int))
+            )
+            self.assertEqual(post(app, scripts(f"SET search_path = acme; {INSERT}")), 200)
+        self.assertEqual(self.take_rows(), [1, 0, 0])
+
+    def test_a_callback_can_use_a_cached_tenant_behind_a_pooler(self) -> None:
+        self.put_django_behind_a_pooler()
+        self.test_a_callback_can_use_a_cached_tenant_and_leave_it_selected()
 
     def test_a_callback_can_use_a_cached_tenant_and_leave_it_selected(self) -> None:
         def apply(connection: Any, entry: holdfast.Entry) -> None:
@@ -166,6 +249,14 @@ class TenantTest(unittest.TestCase):
         self.send(app, LINKS, SEATS, SEATS.replace("seat", "room"))
         self.send(app, "DROP TABLE rooms", "INSERT INTO seats VALUES (1), (1); DELETE FROM seats", status=422)
         self.send(app, "DROP TABLE rooms", f"{child}; {parent}")
+
+    def test_the_role_of_a_tenant_does_not_defer_the_constraints_of_another(self) -> None:
+        app = self.receiver(self.connect)
+        self.send(app, LINKS, SEATS.replace("seats", "beta.seats"), "GRANT ALL ON ALL TABLES IN SCHEMA public TO acme")
+        self.send(app, f"SET ROLE acme; {INSERT}")
+        duplicate = "INSERT INTO beta.seats VALUES (1), (1); DELETE FROM beta.seats"
+        self.send(app, "SET ROLE acme", f"RESET ROLE; {duplicate}", status=422)
+        self.assertEqual(self.take_rows(), [1, 0, 0])
 
     def test_a_batch_without_statements_does_not_look_idle(self) -> None:
         self.enterContext(mock.patch("holdfast._postgres_batch.KEEPALIVE_SECONDS", -1))

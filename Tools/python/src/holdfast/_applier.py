@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 
 from . import _tables
 from ._causes import is_caused_by_write
-from ._database import LOCK_SECONDS, Application, Database, Source, Value
+from ._database import LOCK_SECONDS, Application, Database, RepeatBatch, Source, Value
 from ._errors import Error, Rejected, Unavailable
 from ._other_connections import OtherConnections
 from ._writes import Entry
@@ -95,6 +95,12 @@ class Applier:
             committed.set()
             return count
 
+        try:
+            return self._with_source(write)
+        except Unavailable as error:
+            if not isinstance(error.__cause__, RepeatBatch):
+                raise
+        suspects.clear()
         return self._with_source(write)
 
     def _run(self, work: Callable[[Database, Application], Value], *, is_writing: bool) -> Value:

@@ -3,16 +3,21 @@
 import contextlib
 import functools
 import sqlite3
+import weakref
 from collections.abc import Callable
 from typing import Any
 
 from ._database import Application, Apply, Database, Value, misuse
 from ._postgres import Postgres, TenantState, is_psycopg2, is_psycopg3
+from ._postgres_batch import Settings
 from ._sqlite import SQLite
 
 IN_TRANSACTION = (
     "The receiver's connection has an open transaction. Commit it, and use the connection for nothing else."
 )
+
+# A connection that the application owns can outlive its receiver, with a tenant that hides the receiver's tables.
+_borrowed: weakref.WeakKeyDictionary[object, Settings] = weakref.WeakKeyDictionary()
 
 
 def database_on(connection: object, tenants: TenantState) -> Database:
@@ -41,6 +46,8 @@ class ConnectionSource:
     def run(self, work: Callable[[Database, Application], Value]) -> Value:
         if self._connection is None:
             check_connection(connection := self._connect())
+            if not self._owns_connection and is_psycopg3(connection):
+                self._tenants.own = _borrowed.setdefault(connection, self._tenants.own)
             self._connection = connection
         connection = self._connection
         try:

@@ -49,6 +49,10 @@ class Source(Protocol):
         """Closes the connection that it has opened, if any. The next call of `run` connects again."""
 
 
+class RepeatBatch(Unavailable):
+    """The batch needs checks that this attempt has not made. The next attempt makes them."""
+
+
 def misuse(message: str) -> Unavailable:
     """A mistake in the setup is not the fault of a write, so it must not make dead letters."""
     return Unavailable(message, "invalidConfiguration")

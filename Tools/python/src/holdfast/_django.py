@@ -25,7 +25,7 @@ class DjangoSource:
     def __init__(self, alias: str, apply: Apply) -> None:
         self._alias, self._apply = alias, apply
         self._thread = ThreadPoolExecutor(1, "holdfast-django")
-        self._tenants = TenantState(has_callbacks=True)
+        self._tenants = TenantState()
 
     def run(self, work: Callable[[Database, Application], Value]) -> Value:
         return self._thread.submit(self._run, work).result()
@@ -40,19 +40,23 @@ class DjangoSource:
 
     def _close(self) -> None:
         connection = connections[self._alias]
+        self._tenants.suspended = None
         # Django's pool would hand an open connection to a request, with the tenant that `apply` has left on it.
         if connection.connection is not None and getattr(connection, "pool", None):
             connection.connection.close()
         connections.close_all()
 
     def _run(self, work: Callable[[Database, Application], Value]) -> Value:
-        with connections[self._alias].cursor() as cursor:
+        connection = connections[self._alias]
+        # A tenant library sends SET when Django creates a cursor, which would make a suspended tenant outdated.
+        is_suspended = self._tenants.suspended and connection.connection is not None
+        with (connection.connection if is_suspended else connection).cursor() as cursor:
             database = database_on(cursor.connection, self._tenants)
         # With the setting AUTOCOMMIT off, atomic() would not commit.
         if not transaction.get_autocommit(self._alias):
             transaction.commit(self._alias)
             transaction.set_autocommit(True, self._alias)
-        with transaction.atomic(self._alias, durable=True), _independent_callbacks(connections[self._alias]):
+        with transaction.atomic(self._alias, durable=True), _independent_callbacks(connection, self._tenants):
             return work(database, self._apply_entry)
 
     def _apply_entry(self, entry: Entry) -> None:
@@ -63,7 +67,25 @@ class DjangoSource:
 
 
 @contextlib.contextmanager
-def _independent_callbacks(connection: Any) -> Iterator[None]:
+def _resuming_on_use(connection: Any, tenants: TenantState) -> Iterator[None]:
+    """A callback may rely on a cached tenant. One that does not use the database leaves a pooler's session clean."""
+    original = connection.ensure_connection
+
+    def ensure_connection() -> None:
+        if connection.connection is None:
+            tenants.suspended = None
+        original()
+        tenants.resume()
+
+    connection.ensure_connection = ensure_connection
+    try:
+        yield
+    finally:
+        connection.ensure_connection = original
+
+
+@contextlib.contextmanager
+def _independent_callbacks(connection: Any, tenants: TenantState) -> Iterator[None]:
     """Makes the callbacks that the block passes to `on_commit` log their errors instead of raising them.
 
     An error would make the committed batch look failed, and would skip the callbacks of the other entries. Django's own
@@ -74,7 +96,8 @@ def _independent_callbacks(connection: Any) -> Iterator[None]:
     def on_commit(func: Callable[[], object], robust: bool = False) -> None:
         def call() -> None:
             try:
-                func()
+                with _resuming_on_use(connection, tenants):
+                    func()
             except Exception:
                 logger.exception("A callback of on_commit has failed. Its batch has committed, so it is not retried")
 

@@ -57,8 +57,6 @@ def is_psycopg2(connection: object) -> bool:
 class TenantState:
     """What a source remembers about roles and search paths between its transactions."""
 
-    # Callbacks run after the commit, and may rely on the tenant that `apply` has left in the session.
-    has_callbacks: bool = False
     # The role and the search path under which the receiver has found its tables. The user is not among them, because
     # it changes if credentials are rotated.
     own: Settings = field(default_factory=dict)
@@ -66,7 +64,16 @@ class TenantState:
     has_changed: bool = False
     # A connection to a pooler, and the tenant with which its next batch continues.
     suspended: tuple[object, Settings] | None = None
-    has_warned: bool = False
+    # Whether `apply` has ever changed its tenant in a way that the receiver does not recognise.
+    has_missed_a_change: bool = False
+    # Whether an entry of the last batch has failed. It may have inherited such a tenant, which the error hides.
+    has_failed: bool = False
+
+    def resume(self) -> None:
+        """Returns the suspended tenant to its session, for statements outside a batch."""
+        if self.suspended:
+            (connection, tenant), self.suspended = self.suspended, None
+            Postgres(connection, self).query(assign(tenant, is_local=False))
 
 
 class Postgres:
@@ -94,7 +101,7 @@ class Postgres:
         if self._after is None:
             return
         changes = difference(initial, self._after)
-        if is_pooled and not state.has_callbacks:
+        if is_pooled:
             # The pooler's other clients must not inherit the tenant.
             if changes:
                 self.query(assign(changes, is_local=False))
@@ -133,15 +140,33 @@ class Postgres:
     def _cursor(self) -> Any:
         """A cursor that returns tuples, whatever the connection's default is."""
         if self._is_psycopg3:
-            return self._plain_cursor_class()(self._connection, row_factory=sys.modules["psycopg"].rows.tuple_row)
+            psycopg = sys.modules["psycopg"]
+            return psycopg.Cursor(self._connection, row_factory=psycopg.rows.tuple_row)
         # The constructor of the cursor would refuse a connection that a tracing agent has wrapped in a proxy.
-        return self._connection.cursor(cursor_factory=self._plain_cursor_class())
+        return self._connection.cursor(cursor_factory=sys.modules["psycopg2"].extensions.cursor)
 
     def apply_each(self, apply: Application, entries: Sequence[Entry]) -> None:
-        self._state.own = self._state.own or {name: self._before[name] for name in ("role", "search_path")}
-        batch = PostgresBatch(self._connection.info, self.query, self._before)
-        with observing(self._connection, self._plain_cursor_class(), batch.observe):
+        state = self._state
+        for name in "role", "search_path":
+            state.own.setdefault(name, self._before[name])
+        checks_entries = state.has_missed_a_change or state.has_failed
+        batch = PostgresBatch(self._connection.info, self.query, self._before, checks_entries=checks_entries)
+        try:
+            self._apply_observed(apply, entries, batch)
+            self._after = batch.finish()
+        finally:
+            state.has_failed = self._after is None
+            if batch.has_missed_a_change and not state.has_missed_a_change:
+                state.has_missed_a_change = True
+                logger.warning(
+                    "'apply' has changed the role or the search path in a way that the receiver does not recognise, so "
+                    "it undoes the change after each entry. If you cache the tenant, select it with a plain SET."
+                )
+
+    def _apply_observed(self, apply: Application, entries: Sequence[Entry], batch: PostgresBatch) -> None:
+        with observing(self._connection, batch.observe, is_psycopg3=self._is_psycopg3):
             for entry in entries:
+                batch.begin_entry()
                 try:
                     apply(entry)
                 except Exception as error:
@@ -149,17 +174,6 @@ class Postgres:
                         raise misuse(ENDED_TRANSACTION) from error
                     raise
                 batch.end_entry()
-        self._after = batch.finish()
-        if batch.has_missed_a_change and not self._state.has_warned:
-            self._state.has_warned = True
-            logger.warning(
-                "'apply' has changed the role or the search path indirectly, for example in a trigger or on a cursor "
-                "of its own class. The later entries of a batch inherit such a change. Select a tenant at the start "
-                "of every entry, or send SET LOCAL on a default cursor of the connection."
-            )
-
-    def _plain_cursor_class(self) -> Any:
-        return sys.modules["psycopg"].Cursor if self._is_psycopg3 else sys.modules["psycopg2"].extensions.cursor
 
     def _is_end_of_transaction(self, error: Exception) -> bool:
         # The block of a transaction would swallow psycopg.Rollback, and the batch would look committed.

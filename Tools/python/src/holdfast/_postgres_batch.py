@@ -1,7 +1,8 @@
 """Ends each entry of a batch on PostgreSQL as a commit would, and keeps it from ending the transaction.
 
 A tenant that an entry selects with SET LOCAL ends with that entry. One that it selects with SET stays, because
-libraries such as django-pgschemas remember it, and do not send it again.
+libraries such as django-pgschemas remember it, and do not send it again. A change that the receiver has not
+recognised ends with its entry too, which takes a query after every entry.
 """
 
 import json
@@ -9,7 +10,7 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from ._database import ENDED_TRANSACTION, misuse
+from ._database import ENDED_TRANSACTION, RepeatBatch, misuse
 from ._postgres_constraints import MODES, Constraints
 from ._postgres_statements import SAFETY_SETTINGS, TENANT_SETTINGS, assignments, is_called
 
@@ -25,12 +26,15 @@ HAS_GUARD = "EXISTS (SELECT FROM pg_cursors WHERE name = 'holdfast_guard')"
 # This setting has no effect on a running transaction. Since PostgreSQL 14, the server reports its changes, so RESET ALL
 # and the end of the transaction show without a query, even if `apply` has begun another one.
 MARKER = "default_transaction_read_only"
+USER_SETTINGS = {"session_authorization", "role"}
 TRACKED = (*TENANT_SETTINGS, *SAFETY_SETTINGS, MARKER)
 STATE = "txid_current(), " + ", ".join(f"current_setting('{name}')" for name in TRACKED)
-# The application's functions that may change a setting, with their bodies. PostgreSQL's own have lower IDs.
+# The application's functions that may change a setting, with their bodies. PostgreSQL's own have lower IDs, and
+# those of extensions select no tenants.
 FUNCTIONS = """(
     SELECT json_agg(DISTINCT ARRAY[lower(proname), body])::text FROM pg_proc, lower(prosrc COLLATE "C") AS body
-    WHERE oid >= 16384 AND (body LIKE '%set_config%' OR body LIKE '%set local%')
+    WHERE oid >= 16384 AND body LIKE '%set%' AND body ~ 'set_config|set[[:space:]]+(local|session|role|search_|schema)'
+    AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (pg_proc.tableoid, pg_proc.oid, 'e'))
 )"""
 
 
@@ -54,13 +58,22 @@ def _subset(settings: Settings, names: set[str]) -> Settings:
 class PostgresBatch:
     """Create it under the receiver's own settings. `tenant` has those with which the first entry starts."""
 
-    def __init__(self, info: Any, query: Callable[[str], list[Any]], tenant: Settings) -> None:
+    def __init__(self, info: Any, query: Callable[[str], list[Any]], tenant: Settings, *, checks_entries: bool) -> None:
         self._info, self._query = info, query
         [(self._transaction, *values, self._table, functions, has_deferred, has_immediate)] = query(
             f"SET LOCAL {MARKER} = on; {GUARD} "
             f"SELECT {STATE}, 'holdfast_applied'::regclass::oid, {FUNCTIONS}, * FROM ({MODES}) AS modes"
         )
-        self._functions = [(name, each) for name, body in json.loads(functions or "[]") for each in assignments(body)]
+        self._functions = [
+            (name, each)
+            for name, body in json.loads(functions or "[]")
+            for each in assignments(body, is_procedural=True)
+        ]
+        # A trigger or a nested call can run these functions in any entry.
+        indirect = {change for _, change in self._functions if change[0] in TENANT_SETTINGS}
+        self._indirect_local = {name for name, is_local in indirect if is_local}
+        self._indirect_lasting = {name for name, _ in indirect} - self._indirect_local
+        self._checks_entries = checks_entries or bool(indirect)
         self._constraints = Constraints(query, has_deferred, has_immediate)
         self._marker = info.parameter_status(MARKER)
         self._last_keepalive = time.monotonic()
@@ -70,33 +83,62 @@ class PostgresBatch:
         # The names that the current entry has set with LOCAL, and without it.
         self._local: set[str] = set()
         self._lasting: set[str] = set()
+        # The local values that the current entry had before a SET without LOCAL.
+        self._replaced: Settings = {}
+        # The names that were neither read nor restored after the previous entry.
+        self._unchecked: set[str] = set()
+        self._is_in_entry = False
         self._may_lack_guard = False
         self._may_have_new_constraints = False
         self.has_missed_a_change = False
         if changes := difference(self._next, self._own):
-            self._constraints.restore_modes(after=self._read_changes(after=assign(changes, is_local=True)))
+            self._restore_modes(after=self._read_changes(after=assign(changes, is_local=True)))
+
+    def begin_entry(self) -> None:
+        self._is_in_entry = True
 
     def observe(self, statement: str) -> None:
+        if not self._is_in_entry:
+            return
         if "close" in statement and "close all" in " ".join(statement.split()):
             self._may_lack_guard = True
         if "deferrable" in statement or "initially deferred" in statement:
             self._may_have_new_constraints = True
-        changes = list(assignments(statement)) if "set" in statement else []
+        changes: list[tuple[str, bool]] = []
+        if "set" in statement:
+            changes += assignments(statement, is_procedural=statement.lstrip().startswith("do"))
         for function, change in self._functions:
             if function in statement and is_called(function, statement):
                 changes.append(change)
         for name, is_local in changes:
-            if not is_local:
+            if name in TENANT_SETTINGS:
+                self._read_before_change(name, is_local=is_local)
+            if is_local:
+                self._local.add(name)
+            else:
                 self._local.discard(name)
                 self._lasting.add(name)
-            elif name not in self._local:
-                if name in self._lasting and name in TENANT_SETTINGS:
-                    # The local value is about to hide the one that has to outlast the entry.
-                    [(self._next[name],)] = self._query(f"SELECT current_setting('{name}')")
-                self._local.add(name)
+
+    def _read_before_change(self, name: str, *, is_local: bool) -> None:
+        """Reads a setting that a statement is about to overwrite, if the old value matters."""
+        if self._info.transaction_status != IN_TRANSACTION or getattr(self._info, "pipeline_status", 0):
+            return
+        statement = f"SELECT current_setting('{name}')"
+        if name in self._local:
+            if not is_local:
+                [(self._replaced[name],)] = self._query(statement)
+        elif name in self._lasting:
+            if is_local and (value := self._query(statement)[0][0]) != self._replaced.get(name):
+                self._next[name] = value
+        elif name in self._unchecked and not self._was_reset():
+            self.has_missed_a_change |= self._query(statement) != [(self._next[name],)]
+
+    def _was_reset(self) -> bool:
+        return bool(self._info.parameter_status(MARKER) != self._marker)
 
     def end_entry(self) -> None:
-        """This sends nothing, unless the entry has changed a setting or the database has deferrable constraints."""
+        """This sends nothing, unless the entry may have changed a setting or there are deferrable constraints."""
+        self._is_in_entry = False
         # After a swallowed error, PostgreSQL would turn COMMIT into a rollback without reporting it.
         if self._info.transaction_status != IN_TRANSACTION:
             raise misuse(ENDED_TRANSACTION)
@@ -105,19 +147,22 @@ class PostgresBatch:
             self._constraints = Constraints(self._query, *self._query(MODES)[0])
         # The check comes first, because deferred triggers must see the settings of their own entry.
         statements = self._constraints.check
+        self._unchecked = set(TENANT_SETTINGS) - self._local
         if self._local:
             statements += assign(_subset(self._next, self._local), is_local=True)
             self._local.clear()
-        if self._lasting or self._info.parameter_status(MARKER) != self._marker:
+        if self._was_reset():
+            self._lasting.add("search_path")
+        if self._lasting or self._checks_entries:
             statements = self._read_changes(after=statements)
-            self._lasting.clear()
+            self._lasting, self._replaced, self._unchecked = set(), {}, set()
         if self._may_lack_guard:
             self._may_lack_guard = False
             statements += "" if self._query(f"SELECT {HAS_GUARD}") == [(True,)] else GUARD
         if (now := time.monotonic()) - self._last_keepalive > KEEPALIVE_SECONDS:
             self._last_keepalive = now
             statements = statements or "SELECT;"
-        self._constraints.restore_modes(after=statements)
+        self._restore_modes(after=statements)
 
     def finish(self) -> Settings:
         """Restores the receiver's own settings until the commit, and returns the tenant that the entries have left."""
@@ -128,8 +173,19 @@ class PostgresBatch:
         if statements := statements + ("CLOSE holdfast_guard" if has_guard else ""):
             self._query(statements)
         tenant = {name: current[name] for name in TENANT_SETTINGS}
-        self.has_missed_a_change = bool(difference(tenant, self._next))
+        self.has_missed_a_change |= bool(difference(tenant, self._next))
+        if self.has_missed_a_change and not self._checks_entries:
+            raise RepeatBatch("An entry may have inherited the tenant of another.", "database")
         return tenant
+
+    def _restore_modes(self, *, after: str) -> None:
+        """Uses the receiver's own role, because that of a tenant may not name the constraints of the others."""
+        if self._constraints.needs_names:
+            user = difference(_subset(self._own, USER_SETTINGS), self._next)
+            tenant = assign(_subset(self._next, set(user)), is_local=True)
+            self._constraints.restore_modes(after=after + assign(user, is_local=True), before=tenant)
+        elif after:
+            self._query(after)
 
     def _read_changes(self, *, after: str) -> str:
         """Adopts the session's tenant, and returns the statements that prepare the next entry.
@@ -141,8 +197,11 @@ class PostgresBatch:
             f"pg_table_is_visible({self._table}::oid)"
         )
         current, statements = self._settings_in(state), ""
+        if unwanted := self._unwanted_changes(current):
+            # Their scope is unknown, and one without LOCAL would return at the commit.
+            return self._read_changes(after=assign(_subset(self._next, unwanted), is_local=False))
         if not is_permitted:
-            user = difference({name: self._own[name] for name in ("session_authorization", "role")}, current)
+            user = difference(_subset(self._own, USER_SETTINGS), current)
             statements = assign(user, is_local=False)
             current |= user
         self._next = self._own | {name: current[name] for name in TENANT_SETTINGS}
@@ -150,6 +209,13 @@ class PostgresBatch:
         if not is_visible and not f", {path}".endswith(f", {own_path}"):
             self._next["search_path"] = f"{path}, {own_path}" if path else own_path
         return statements + assign(difference(self._next, current), is_local=True)
+
+    def _unwanted_changes(self, current: Settings) -> set[str]:
+        changed = {name for name in TENANT_SETTINGS if current[name] != self._next[name]}
+        unexplained = changed - _subset(current, self._lasting | self._indirect_lasting).keys()
+        self.has_missed_a_change |= bool(unexplained - self._indirect_local)
+        # Such a SET was rolled back or reverted.
+        return unexplained | {name for name in changed if current[name] == self._replaced.get(name)}
 
     def _settings_in(self, state: list[Any]) -> Settings:
         transaction, *values = state

@@ -32,19 +32,19 @@ class Constraints:
         if has_deferred:
             self.check += "SET CONSTRAINTS ALL DEFERRED;"
 
-    def restore_modes(self, *, after: str) -> None:
-        """Runs the statements of `after` in the same round trip."""
-        if not self._immediate:
-            if after:
-                self._query(after)
-            return
+    @property
+    def needs_names(self) -> bool:
+        return bool(self._immediate)
+
+    def restore_modes(self, *, after: str, before: str) -> None:
+        """Runs the statements of `after` and `before` in the same round trip. Call it only if `needs_names`."""
         try:
-            self._query(f"{after} SAVEPOINT holdfast_modes; {self._immediate} RELEASE holdfast_modes")
+            self._query(f"{after} SAVEPOINT holdfast_modes; {self._immediate} RELEASE holdfast_modes; {before}")
         except Exception as error:
             if sqlstate(error) not in OUTDATED_NAME_STATES or not self._roll_back_to_savepoint():
                 raise
             self._immediate = self._look_up()
-            self._query(f"{self._immediate} RELEASE holdfast_modes")
+            self._query(f"{self._immediate} RELEASE holdfast_modes; {before}")
 
     def _look_up(self) -> str:
         names = ", ".join(name for (name,) in self._query(INITIALLY_IMMEDIATE))

@@ -6,7 +6,7 @@ Asking the server would take a round trip for each entry. It also cannot tell SE
 import contextlib
 import functools
 import re
-import threading
+import sys
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
@@ -20,17 +20,25 @@ SET = re.compile(
     rf'(?:\bset\s+(local)|(?:^|;)(?:\s|--.*\n|/\*(?s:(?!\*/).)*\*/)*+(?:re)?set)\s+(?:session\s+)*"?({NAMES})\b'
 )
 SET_CONFIG = re.compile(rf"\bset_config\s*\(\s*'({NAMES})'.*?,\s*'?(t|true|f|false)'?(?:::\w+)?\s*\)", re.DOTALL)
+# In procedural code, a statement can also begin after a keyword, or in a string for EXECUTE.
+PROCEDURAL_START = re.compile(r"(?:['$]|\b(?:begin|then|else|loop)\b)(?=\s*(?:(?:re)?set\s|--|/\*))")
+LITERAL_OR_COMMENT = re.compile(r"--[^\n]*|/\*.*?\*/|\be'(?:[^'\\]|\\.|'')*+'|'[^']*'", re.DOTALL)
 PLACEHOLDER = re.compile(r"%%|%(?:\((\w+)\))?[sbt]")
 
 # Gets each statement in lower case, before it runs.
 Observer = Callable[[str], None]
-# The observer of each thread that is applying a batch. A cursor can outlive its batch.
+# The observer of each connection that is applying a batch, by the connection's ID.
 _observers: dict[int, Observer] = {}
 
 
-def assignments(statement: str) -> Iterator[tuple[str, bool]]:
+def assignments(statement: str, *, is_procedural: bool) -> Iterator[tuple[str, bool]]:
     """The settings of interest that a statement in lower case changes, each with whether the change is local."""
-    for scope, name in SET.findall(statement):
+    code = statement
+    if is_procedural:
+        code = PROCEDURAL_START.sub(";", statement)
+    elif ";" in statement:
+        code = LITERAL_OR_COMMENT.sub(" ", statement)
+    for scope, name in SET.findall(code):
         yield SYNONYMS.get(name, name), bool(scope)
     for name, is_local in SET_CONFIG.findall(statement):
         yield name, is_local.startswith("t")
@@ -41,32 +49,58 @@ def is_called(function: str, statement: str) -> bool:
 
 
 @contextlib.contextmanager
-def observing(connection: Any, default_factory: type, observer: Observer) -> Iterator[None]:
-    """Observes the cursors that the connection creates, which include those of the ORMs."""
-    thread, factory = threading.get_ident(), connection.cursor_factory
-    try:
-        _observers[thread] = observer
+def observing(connection: Any, observer: Observer, *, is_psycopg3: bool) -> Iterator[None]:
+    """Observes the cursors of the connection, which include those of the ORMs.
+
+    The drivers have no hook for this, and an application can choose the class of each cursor. So this wraps `execute`
+    in the drivers' classes. The basic class of psycopg2 cannot be changed, so its connection gets a subclass.
+    """
+    # A tracing agent may have wrapped the connection and the cursor in proxies.
+    with connection.cursor() as cursor:
+        key, default_class = id(cursor.connection), cursor.__class__
+    factory, subclass = connection.cursor_factory, None
+    if is_psycopg3:
+        _wrap_execute(sys.modules["psycopg"].Cursor)
+    else:
+        if extras := sys.modules.get("psycopg2.extras"):
+            for each in extras.DictCursor, extras.RealDictCursor, extras.NamedTupleCursor:
+                _wrap_execute(each)
         # psycopg2 also accepts a function, which cannot be subclassed.
-        if factory is None or isinstance(factory, type):
-            connection.cursor_factory = _observed(factory or default_factory)
+        if isinstance(base := factory or default_class, type):
+            subclass = _observed_subclass(base)
+    try:
+        _observers[key] = observer
+        if subclass:
+            connection.cursor_factory = subclass
         yield
     finally:
-        connection.cursor_factory = factory
-        _observers.pop(thread, None)
+        if subclass and connection.cursor_factory is subclass:
+            connection.cursor_factory = factory
+        _observers.pop(key, None)
+
+
+@functools.cache
+def _wrap_execute(cursor_class: Any) -> None:
+    cursor_class.execute = _observed(cursor_class.execute)
 
 
 # The cache is bounded, because a tracing agent can create a class for each connection.
 @functools.lru_cache(maxsize=32)
-def _observed(factory: Any) -> type:
+def _observed_subclass(base: Any) -> type:
+    return type(base.__name__, (base,), {"execute": _observed(base.execute)})
+
+
+def _observed(original: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(original)
     def execute(cursor: Any, query: Any, *arguments: Any, **options: Any) -> Any:
-        if observer := _observers.get(threading.get_ident()):
+        if observer := _observers.get(id(cursor.connection)):
             text = (query if isinstance(query, str) else _text(query, cursor)).lower()
             if "set_config" in text:
                 text = _with_parameters(text, arguments[0] if arguments else options.get("params", options.get("vars")))
             observer(text)
-        return factory.execute(cursor, query, *arguments, **options)
+        return original(cursor, query, *arguments, **options)
 
-    return type(factory.__name__, (factory,), {"execute": execute})
+    return execute
 
 
 def _text(query: Any, cursor: Any) -> str:
