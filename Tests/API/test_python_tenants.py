@@ -180,13 +180,16 @@ class TenantTest(unittest.TestCase):
                 self.assertEqual(self.take_rows(), [1, 0, 1], script)
 
     def test_a_connection_of_psycopg2_keeps_its_class_of_cursor(self) -> None:
-        def apply(session: Any, _: object) -> None:
-            cursor = session.connection().connection.cursor()
+        def read(connection: sqlalchemy.Connection) -> None:
+            cursor = connection.connection.cursor()
             cursor.execute("SELECT 1 AS one")
-            self.assertEqual(cursor.fetchone().one, 1)
+            rows.append(repr(cursor.fetchone()))
 
-        engine = self.engine("psycopg2", connection_factory=psycopg2.extras.NamedTupleConnection)
-        self.send(self.receiver(engine, apply), "")
+        engine, rows = self.engine("psycopg2", connection_factory=psycopg2.extras.NamedTupleConnection), []
+        with engine.connect() as connection:
+            read(connection)
+        self.send(self.receiver(engine, lambda session, _: read(session.connection())), "")
+        self.assertEqual(rows[0], rows[1])
 
     def test_a_second_receiver_on_a_connection_finds_the_applied_identities(self) -> None:
         with self.connect() as connection:

@@ -57,7 +57,7 @@ def observing(connection: Any, observer: Observer, *, is_psycopg3: bool) -> Iter
     """
     # A tracing agent may have wrapped the connection and the cursor in proxies.
     with connection.cursor() as cursor:
-        key, default_class = id(cursor.connection), cursor.__class__
+        key, default_class = _connection_id(cursor), cursor.__class__
     factory, subclass = connection.cursor_factory, None
     if is_psycopg3:
         _wrap_execute(sys.modules["psycopg"].Cursor)
@@ -79,6 +79,12 @@ def observing(connection: Any, observer: Observer, *, is_psycopg3: bool) -> Iter
         _observers.pop(key, None)
 
 
+def _connection_id(cursor: Any) -> int:
+    """A cursor of psycopg 3 can belong to a proxy, which shares its `pgconn` with the real connection."""
+    connection = cursor.connection
+    return id(getattr(connection, "pgconn", connection))
+
+
 @functools.cache
 def _wrap_execute(cursor_class: Any) -> None:
     cursor_class.execute = _observed(cursor_class.execute)
@@ -93,7 +99,7 @@ def _observed_subclass(base: Any) -> type:
 def _observed(original: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(original)
     def execute(cursor: Any, query: Any, *arguments: Any, **options: Any) -> Any:
-        if observer := _observers.get(id(cursor.connection)):
+        if observer := _observers.get(_connection_id(cursor)):
             text = (query if isinstance(query, str) else _text(query, cursor)).lower()
             if "set_config" in text:
                 text = _with_parameters(text, arguments[0] if arguments else options.get("params", options.get("vars")))
