@@ -33,6 +33,8 @@ public struct ReplicaSpace: Sendable, Hashable, Codable {
     fileprivate static let amplification: UInt64 = 3
     /// The unused space of the data file that is left for the pages that commits copy and cannot reuse yet.
     private static let commitBytes: UInt64 = 2 << 20
+    /// The queues' limit on a full disk, which is small because scattered free pages cannot hold a large block.
+    private static let shortQueueBytes: UInt64 = 512 << 10
 
     /// Computes the reserve and the queue limit from the free and total bytes of the disk.
     ///
@@ -46,7 +48,7 @@ public struct ReplicaSpace: Sendable, Hashable, Codable {
     /// Lets short queues use the `unusedBytes` that the data file already has, even if the disk has no free space.
     mutating func allowShortQueues(inUnusedBytes unusedBytes: UInt64) {
         let usable = unusedBytes - min(unusedBytes, Self.commitBytes)
-        queueBytesMax = max(queueBytesMax, min(usable / Self.amplification, Self.margin(totalBytes) / 4))
+        queueBytesMax = max(queueBytesMax, min(usable / Self.amplification, Self.shortQueueBytes))
     }
 
     /// The part of the reserve that is not for a snapshot, on a disk of `total` bytes.
