@@ -48,7 +48,10 @@ extension ReplicatedDatabase.Backend {
                 }
             }
         )
-        backend.executor = HandedExecutor { job in queue.asyncWriteWithoutTransaction { _ in job() } }
+        // The queue is never idle during a batch, so all other work on a serial target queue would wait for its end.
+        if configuration.targetQueue == nil, configuration.writeTargetQueue == nil {
+            backend.executor = HandedExecutor { job in queue.asyncWriteWithoutTransaction { _ in job() } }
+        }
         backend.causeByCode = { ($0 as? DatabaseError)?.cause }
         backend.isTransient = { ($0 as? DatabaseError)?.cause.isTransient }
         #if canImport(GRDBSQLite)

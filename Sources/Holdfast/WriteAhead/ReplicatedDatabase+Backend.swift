@@ -41,7 +41,8 @@ extension ReplicatedDatabase {
         ///
         /// With the driver's own queue or event loop, the statements of a batch need no switch of threads. The
         /// backend's closures are then called both on that executor and elsewhere. They must not block while they wait
-        /// for it, as `DispatchQueue.sync` does, because that would deadlock. `HoldfastGRDB` sets it.
+        /// for it, as `DispatchQueue.sync` does, because that would deadlock. `HoldfastGRDB` sets it unless its
+        /// configuration has a target queue, whose other work would have to wait for the whole batch.
         public var executor: (any TaskExecutor)?
 
         /// How long request IDs and results are kept at least, in milliseconds; nil, the default, keeps them for ever.

@@ -26,23 +26,38 @@ import Testing
         await #expect(throws: ConformanceFailure.self) { try await suite.cases.last?.run() }
     }
 
-    @Test("batches stay on the writer's target queue, and the append to the store leaves it")
-    func targetQueue() async throws {
+    @Test("a batch occupies the connection's queue only if no target queue can be shared with readers")
+    func targetQueue() throws {
+        let directory = try TemporaryDirectory()
+        func hasExecutor(_ configure: (inout Configuration) -> Void) throws -> Bool {
+            var configuration = Configuration()
+            configure(&configuration)
+            let path = directory.appending("data")
+            let backend = try ReplicatedDatabase.Backend.grdb(path: path, configuration: configuration) { _, _ in nil }
+            return backend.executor != nil
+        }
+        #expect(try hasExecutor { _ in })
+        #expect(try !hasExecutor { $0.targetQueue = DispatchQueue(label: "shared") })
+        #expect(try !hasExecutor { $0.writeTargetQueue = DispatchQueue(label: "shared") })
+    }
+
+    @Test("batches stay on the backend's executor, and the append to the store leaves it")
+    func executor() async throws {
         let directory = try TemporaryDirectory()
         let key = DispatchSpecificKey<String>()
-        var configuration = Configuration()
-        configuration.writeTargetQueue = DispatchQueue(label: "writes")
-        configuration.writeTargetQueue?.setSpecific(key: key, value: "on the queue")
+        let queue = DispatchQueue(label: "writes")
+        queue.setSpecific(key: key, value: "on the queue")
         let places = Lock<Set<String>>([])
         @Sendable func record(_ step: String) {
             places.withLock { _ = $0.insert("\(step) \(DispatchQueue.getSpecific(key: key) ?? "elsewhere")") }
         }
         var backends: [String: ReplicatedDatabase.Backend] = [:]
         for name in ["us", "eu"] {
-            backends[name] = try .grdb(path: directory.appending(name), configuration: configuration) { db, write in
+            backends[name] = try .grdb(path: directory.appending(name)) { db, write in
                 try db.execute(sql: write.valueText)
                 return nil
             }
+            backends[name]?.executor = HandedExecutor { queue.async(execute: $0) }
             let hasViolations = try #require(backends[name]).hasDeferredViolations
             backends[name]?.hasDeferredViolations = {
                 record(name)
