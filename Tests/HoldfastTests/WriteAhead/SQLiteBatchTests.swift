@@ -65,6 +65,13 @@ import Testing
         #expect(try await database.commit([write, Self.plainWrite]).last == .applied)
     }
 
+    @Test("a temporary table of the same name hides no violation", arguments: [true, false])
+    func shadowedTable(asksSQLite: Bool) async throws {
+        try await CountingDatabase("\(Self.schema); \(Self.lateTable)", asksSQLite: asksSQLite).expect([
+            ("CREATE TEMP TABLE late AS SELECT 7; INSERT INTO main.late SELECT * FROM temp.late", .violates("late"))
+        ])
+    }
+
     @Test("a write that gives old orphans a parent hides no violation by the next one", arguments: [1, 2, 100])
     func oldOrphans(count: Int) async throws {
         let orphans = WALRegion.numbers(count) + " INSERT INTO late SELECT 7 FROM s"

@@ -103,7 +103,7 @@ struct SQLiteForeignKeys {
         return """
             coalesce((
                 SELECT candidate.name FROM (SELECT name FROM sqlite_master WHERE \(isCandidate)) AS candidate
-                WHERE EXISTS (SELECT 1 FROM pragma_foreign_key_check(candidate.name))
+                WHERE EXISTS (SELECT 1 FROM pragma_foreign_key_check(candidate.name, 'main'))
             ), '')
             """
     }
