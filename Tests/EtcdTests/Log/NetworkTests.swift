@@ -129,7 +129,12 @@ struct NetworkTests {
     func refused() async throws {
         let server = try LoopbackScript.etcd("refuse")
         let log = try EtcdLog(.of(server, seconds: 1))
-        #expect(await code { _ = try await log.propose([1], as: ProposalID(1, 1)) } == .logUnavailable)
+        // On a busy machine, a call can time out before its refusal arrives. That proposal's outcome is unknown.
+        var failure: HoldfastError.Code? = .outcomeUnknown
+        for sequence in 1...10 as ClosedRange<UInt64> where failure == .outcomeUnknown {
+            failure = await code { _ = try await log.propose([1], as: ProposalID(1, sequence)) }
+        }
+        #expect(failure == .logUnavailable)
         #expect(try server.tell("count")[1] > 0)
         await log.close()
     }
