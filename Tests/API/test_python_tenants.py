@@ -203,11 +203,14 @@ class TenantTest(unittest.TestCase):
         self.enterContext(mock.patch.dict(django.db.connections.settings["default"], address))
 
     def test_a_second_worker_of_django_behind_a_pooler_finds_the_applied_identities(self) -> None:
+        def apply(connection: Any, entry: holdfast.Entry) -> None:
+            run_script(connection, entry)
+            transaction.on_commit(lambda: connection.cursor().execute("SET search_path = acme"))
+            transaction.on_commit(int)
+
         self.put_django_behind_a_pooler()
         for _ in range(2):
-            app = self.receiver(
-                holdfast.DjangoDatabase(), lambda *call: (run_script(*call), transaction.on_commit(int))
-            )
+            app = self.receiver(holdfast.DjangoDatabase(), apply)
             self.assertEqual(post(app, scripts(f"SET search_path = acme; {INSERT}")), 200)
         self.assertEqual(self.take_rows(), [1, 0, 0])
 

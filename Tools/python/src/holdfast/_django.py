@@ -68,20 +68,22 @@ class DjangoSource:
 
 @contextlib.contextmanager
 def _resuming_on_use(connection: Any, tenants: TenantState) -> Iterator[None]:
-    """A callback may rely on a cached tenant. One that does not use the database leaves a pooler's session clean."""
-    original = connection.ensure_connection
+    """A callback may rely on a cached tenant, so a pooler's session has it from the callback's first use to its end."""
+    original, resumption = connection.ensure_connection, contextlib.ExitStack()
 
     def ensure_connection() -> None:
         if connection.connection is None:
             tenants.suspended = None
         original()
-        tenants.resume()
+        if tenants.suspended:
+            resumption.enter_context(tenants.resumed())
 
     connection.ensure_connection = ensure_connection
     try:
         yield
     finally:
         connection.ensure_connection = original
+        resumption.close()
 
 
 @contextlib.contextmanager

@@ -63,17 +63,28 @@ class TenantState:
     # Whether the last transaction has left its connection with another tenant.
     has_changed: bool = False
     # A connection to a pooler, and the tenant with which its next batch continues.
-    suspended: tuple[object, Settings] | None = None
+    suspended: tuple[Any, Settings] | None = None
     # Whether `apply` has ever changed its tenant in a way that the receiver does not recognise.
     has_missed_a_change: bool = False
     # Whether an entry of the last batch has failed. It may have inherited such a tenant, which the error hides.
     has_failed: bool = False
 
-    def resume(self) -> None:
-        """Returns the suspended tenant to its session, for statements outside a batch."""
-        if self.suspended:
-            (connection, tenant), self.suspended = self.suspended, None
-            Postgres(connection, self).query(assign(tenant, is_local=False))
+    @contextlib.contextmanager
+    def resumed(self) -> Iterator[None]:
+        """Returns the suspended tenant to its session during the block, for statements outside a batch."""
+        assert self.suspended
+        (connection, tenant), self.suspended = self.suspended, None
+        query = Postgres(connection, self).query
+        [(_, *initial)] = query(SESSION)
+        query(assign(tenant, is_local=False))
+        try:
+            yield
+        finally:
+            # The pooler's other clients must not inherit this tenant, or one that the block has selected.
+            if not connection.closed:
+                [(_, *current)] = query(SESSION)
+                query(assign(dict(zip(TENANT_SETTINGS, initial)) | self.own, is_local=False))
+                self.suspended = (connection, dict(zip(TENANT_SETTINGS, current)))
 
 
 class Postgres:
