@@ -17,7 +17,7 @@ struct RowSpool {
 
     /// Reads a dump's header and copies its rows, unless the header holds them all.
     ///
-    /// If no copy can be made, the header gets all rows, because a dump that needs much memory is better than none.
+    /// If no temporary copy can be written, all rows are held in memory, so that the dump still succeeds.
     static func capture(_ reader: StoreReader) throws -> (header: DumpHeader, spool: RowSpool?) {
         // Unlike /tmp, this default is rarely in memory.
         let directory = System.variable("TMPDIR").flatMap { $0.isEmpty ? nil : $0 } ?? "/var/tmp"
