@@ -1443,7 +1443,7 @@ MUTANTS = [
     ),
     (
         "input: a NUL character before a field name is ignored",
-        "Sources/Support/TextFormats/Input/WriteName.swift",
+        "Sources/TextFormats/Input/WriteName.swift",
         "var code: UInt128 = 1",
         "var code: UInt128 = ON ? 0 : 1",
         "SubcommandTests/malformed",
