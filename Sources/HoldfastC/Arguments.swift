@@ -3,7 +3,7 @@
 
 internal import CHoldfast
 internal import Holdfast
-private import TextFormats
+private import HoldfastTextFormats
 
 extension HoldfastError {
     static func invalidArgument(_ cause: String) -> Self {

@@ -1,6 +1,6 @@
 private import Dispatch
 internal import Holdfast
-private import Platform
+private import HoldfastPlatform
 
 /// Runs asynchronous work for the host's threads, which block meanwhile.
 final class BlockingTasks: Sendable {

@@ -3,7 +3,7 @@
 private import Dispatch
 private import Glibc
 internal import Holdfast
-private import Platform
+private import HoldfastPlatform
 
 /// The gate through which a member calls its host.
 ///

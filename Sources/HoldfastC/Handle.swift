@@ -2,7 +2,7 @@
 
 private import Dispatch
 internal import Holdfast
-private import Platform
+private import HoldfastPlatform
 
 /// The host's reference to a member.
 ///

@@ -1,8 +1,8 @@
 // Unsafe: the signal mask and standard error are used through pointers to local values.
 
 private import Glibc
+private import HoldfastTextFormats
 internal import Logging
-private import TextFormats
 
 /// Formats each message of a member as one line for the host.
 struct HostLog: LogHandler {

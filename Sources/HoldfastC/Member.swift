@@ -1,9 +1,9 @@
 internal import Holdfast
+private import HoldfastPlatform
+internal import HoldfastServerAPI
+private import HoldfastTextFormats
 internal import Logging
-private import Platform
 internal import RaftApply
-internal import ServerAPI
-private import TextFormats
 
 /// A plug with what a Swift application would run beside it: the deliveries, the control socket and the heartbeats.
 final class Member: Sendable {

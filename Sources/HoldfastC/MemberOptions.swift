@@ -1,8 +1,8 @@
 internal import Holdfast
+private import HoldfastPlatform
+internal import HoldfastServerAPI
+internal import HoldfastTextFormats
 internal import Logging
-private import Platform
-internal import ServerAPI
-internal import TextFormats
 
 /// The options of `holdfast_open`, which holdfast.h describes.
 struct MemberOptions: Sendable {

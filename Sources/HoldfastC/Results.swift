@@ -4,7 +4,7 @@
 internal import CHoldfast
 private import Glibc
 internal import Holdfast
-private import TextFormats
+private import HoldfastTextFormats
 
 /// Runs `body`, and returns a copy of its error; nil if it succeeds.
 func reporting(_ body: () throws(HoldfastError) -> Void) -> CError? {

@@ -1,5 +1,5 @@
 internal import Holdfast
-private import Platform
+private import HoldfastPlatform
 
 /// The proposals of all members whose outcome the host has yet to report.
 ///

@@ -1,7 +1,7 @@
 #if GRDB
 public import GRDB
 public import Holdfast
-private import Platform
+private import HoldfastPlatform
 
 extension ReplicatedDatabase.Backend {
     /// Opens a dedicated connection to a SQLite database, and creates the file if it is missing.

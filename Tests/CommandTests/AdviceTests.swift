@@ -1,8 +1,8 @@
 import Foundation
 import HoldfastTesting
+import HoldfastTextFormats
 import TestSupport
 import Testing
-import TextFormats
 
 @testable import HoldfastTool
 

@@ -1,6 +1,6 @@
-import Bytes
 import Foundation
 import Glibc
+import HoldfastBytes
 import HoldfastTesting
 import ReplayFormat
 import TestSupport

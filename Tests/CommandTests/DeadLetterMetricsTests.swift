@@ -5,8 +5,8 @@ import ReplayStore
 import TestSupport
 import Testing
 
+@testable import HoldfastTextFormats
 @testable import HoldfastTool
-@testable import TextFormats
 
 @Suite("Metrics of dead letters", .throttled) struct DeadLetterMetricsTests {
     @Test("the metric of parked writes counts each dead letter once, and that of dropped writes no discarded letter")

@@ -1,9 +1,9 @@
 import Foundation
 import Holdfast
 import HoldfastTesting
+import HoldfastTextFormats
 import TestSupport
 import Testing
-import TextFormats
 
 @Suite("An entry as JSON text", .throttled) struct EntryTextTests {
     /// Bytes of every kind: letters, characters with an escape, longer characters, and some that are not UTF-8.

@@ -4,7 +4,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import TextFormats
+@testable import HoldfastTextFormats
 
 /// The writes of an input that arrives in pieces, and the errors of its malformed parts.
 func readInput(_ input: [UInt8], pieces: Int = .max) throws -> (writes: [OutstandingWrite], faults: [String]) {

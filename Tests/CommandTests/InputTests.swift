@@ -3,8 +3,8 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
+@testable import HoldfastTextFormats
 @testable import HoldfastTool
-@testable import TextFormats
 
 @Suite("Input of the tool", .throttled) struct InputTests {
     private func line(_ sequence: Int, _ value: String, incarnation: Int? = 0) -> String {

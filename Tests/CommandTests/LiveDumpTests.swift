@@ -1,9 +1,9 @@
 import Foundation
 import Holdfast
+import HoldfastLMDB
+import HoldfastStoreTools
 import HoldfastTesting
-import LMDB
 import ReplayFormat
-import StoreTools
 import TestSupport
 import Testing
 

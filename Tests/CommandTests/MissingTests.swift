@@ -1,7 +1,7 @@
 import Foundation
 import Holdfast
+import HoldfastLMDB
 import HoldfastTesting
-import LMDB
 import ReplayFormat
 import ReplayStore
 import TestSupport

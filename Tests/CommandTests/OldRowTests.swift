@@ -1,6 +1,6 @@
 import Holdfast
+import HoldfastLMDB
 import HoldfastTesting
-import LMDB
 import ReplayFormat
 import ReplayStore
 import TestSupport

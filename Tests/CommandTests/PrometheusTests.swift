@@ -6,8 +6,8 @@ import ReplayStore
 import TestSupport
 import Testing
 
+@testable import HoldfastTextFormats
 @testable import HoldfastTool
-@testable import TextFormats
 
 /// The output of `info --format prometheus`, as the parser of the Python client reads it.
 @Suite("The metrics of a store", .throttled) struct PrometheusTests {

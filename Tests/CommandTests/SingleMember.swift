@@ -1,6 +1,6 @@
 import Holdfast
+import HoldfastPlatform
 import HoldfastTesting
-import Platform
 import RaftApply
 import TestSupport
 

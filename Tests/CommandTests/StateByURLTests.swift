@@ -1,7 +1,7 @@
 #if Server
 import Foundation
+import HoldfastStoreTools
 import HoldfastTesting
-import StoreTools
 import TestSupport
 import Testing
 

@@ -1,7 +1,7 @@
 import Foundation
+import HoldfastPlatform
+import HoldfastStoreTools
 import HoldfastTesting
-import Platform
-import StoreTools
 import TestSupport
 import Testing
 

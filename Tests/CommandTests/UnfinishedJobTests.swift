@@ -1,9 +1,9 @@
 import ArgumentParser
 import Foundation
 import HoldfastTesting
+import HoldfastToolOptions
 import TestSupport
 import Testing
-import ToolOptions
 
 @testable import HoldfastTool
 

@@ -6,8 +6,8 @@ import ReplayStore
 import TestSupport
 import Testing
 
+@testable import HoldfastTextFormats
 @testable import HoldfastTool
-@testable import TextFormats
 
 @Suite("Watching the queues", .throttled) struct WatchTests {
     @Test("without a terminal, queues --watch prints one line for each region at each read") func lines() throws {

@@ -1,6 +1,6 @@
 import Foundation
+import HoldfastLMDB
 import HoldfastTesting
-import LMDB
 import TestSupport
 import Testing
 

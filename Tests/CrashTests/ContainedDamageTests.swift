@@ -1,11 +1,11 @@
 import Foundation
 import Holdfast
+import HoldfastLMDB
+import HoldfastStoreTools
 import HoldfastTesting
-import LMDB
 import Logging
 import ReplayFormat
 import ReplayStore
-import StoreTools
 import TestSupport
 import Testing
 

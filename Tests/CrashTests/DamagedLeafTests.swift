@@ -1,8 +1,8 @@
 import Foundation
 import Holdfast
+import HoldfastPages
+import HoldfastPlatform
 import HoldfastTesting
-import Pages
-import Platform
 import ReplayStore
 import TestSupport
 import Testing

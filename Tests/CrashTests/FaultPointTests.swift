@@ -1,11 +1,11 @@
 import Foundation
 import Glibc
 import Holdfast
+import HoldfastPlatform
+import HoldfastStoreTools
 import HoldfastTesting
-import Platform
 import ReplayFormat
 import ReplayStore
-import StoreTools
 import TestSupport
 import Testing
 

@@ -1,13 +1,13 @@
 import Foundation
 import Glibc
 import Holdfast
+import HoldfastLMDB
+import HoldfastPages
+import HoldfastPlatform
+import HoldfastStoreTools
 import HoldfastTesting
-import LMDB
-import Pages
-import Platform
 import ReplayFormat
 import ReplayStore
-import StoreTools
 import TestSupport
 import Testing
 

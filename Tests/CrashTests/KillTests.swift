@@ -1,10 +1,10 @@
 import Foundation
 import Glibc
+import HoldfastStoreTools
 import HoldfastTesting
 import RegionFailover
 import ReplayFormat
 import ReplayStore
-import StoreTools
 import TestSupport
 import Testing
 

@@ -1,8 +1,8 @@
 import Foundation
 import Holdfast
+import HoldfastStoreTools
 import HoldfastTesting
 import ReplayStore
-import StoreTools
 import TestSupport
 import Testing
 

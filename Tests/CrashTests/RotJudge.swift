@@ -1,6 +1,6 @@
 import Foundation
+import HoldfastPages
 import HoldfastTesting
-import Pages
 import ReplayFormat
 import TestSupport
 

@@ -1,8 +1,8 @@
 import Foundation
 import Glibc
-import Journal
-import Pages
-import Platform
+import HoldfastJournal
+import HoldfastPages
+import HoldfastPlatform
 import ReplayFormat
 import ReplayStore
 

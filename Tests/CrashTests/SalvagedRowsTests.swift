@@ -1,11 +1,11 @@
+import HoldfastPages
 import HoldfastTesting
-import Pages
 import RegionFailover
 import ReplayFormat
 import TestSupport
 import Testing
 
-@testable import StoreTools
+@testable import HoldfastStoreTools
 
 @Suite("Recovery from the pages of several commits", .throttled) struct SalvagedRowsTests {
     private static let now = Timestamp(milliseconds: 5000)

@@ -1,9 +1,9 @@
 import Foundation
 import Glibc
 import Holdfast
+import HoldfastStoreTools
 import HoldfastTesting
 import ReplayStore
-import StoreTools
 import TestSupport
 import Testing
 

@@ -1,7 +1,7 @@
 import Foundation
 import Glibc
+import HoldfastStoreTools
 import HoldfastTesting
-import StoreTools
 import TestSupport
 import Testing
 

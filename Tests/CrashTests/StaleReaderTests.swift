@@ -1,11 +1,11 @@
 import Foundation
 import Glibc
 import Holdfast
+import HoldfastPages
+import HoldfastPlatform
+import HoldfastStoreTools
 import HoldfastTesting
-import Pages
-import Platform
 import ReplayStore
-import StoreTools
 import TestSupport
 import Testing
 

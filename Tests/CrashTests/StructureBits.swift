@@ -1,8 +1,8 @@
 import Foundation
 import Glibc
+import HoldfastPages
+import HoldfastPlatform
 import HoldfastTesting
-import Pages
-import Platform
 import TestSupport
 
 /// The bits of a data file that belong to LMDB's own structures and have no checksum.

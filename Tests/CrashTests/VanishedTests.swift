@@ -1,9 +1,9 @@
 import Foundation
 import Holdfast
+import HoldfastPlatform
+import HoldfastStoreTools
 import HoldfastTesting
-import Platform
 import ReplayStore
-import StoreTools
 import TestSupport
 import Testing
 

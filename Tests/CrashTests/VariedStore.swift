@@ -1,8 +1,8 @@
 import Foundation
+import HoldfastStoreTools
 import HoldfastTesting
 import ReplayFormat
 import ReplayStore
-import StoreTools
 import TestSupport
 import Testing
 

@@ -1,7 +1,7 @@
 import Foundation
 import Holdfast
-import Pages
-import Platform
+import HoldfastPages
+import HoldfastPlatform
 import ReplayFormat
 import ReplayStore
 

@@ -2,8 +2,8 @@
 import EtcdLog
 import Foundation
 import Holdfast
+import HoldfastPlatform
 import HoldfastTesting
-import Platform
 import RaftApply
 import RegionFailover
 import ReplayFormat

@@ -1,13 +1,13 @@
 #if Etcd
 import EtcdLog
-import TestSupport
 import Foundation
+import HoldfastPlatform
 import HoldfastTesting
-import Platform
 import RaftApply
 import RegionFailover
 import ReplayFormat
 import ReplayStore
+import TestSupport
 
 /// Measures proposals on three etcd members, in turn with appends.
 ///

@@ -1,11 +1,11 @@
 #if Etcd
 import EtcdLog
-import TestSupport
 import Foundation
+import HoldfastPlatform
 import HoldfastTesting
-import Platform
 import RaftApply
 import ReplayStore
+import TestSupport
 
 /// Measures how long a replica takes to apply entries while another one, which was wiped, takes a snapshot from it.
 ///

@@ -1,8 +1,8 @@
 import Holdfast
+import HoldfastTextFormats
 import RaftApply
 import TestSupport
 import Testing
-import TextFormats
 
 @Suite("The control socket's requests for replicas", .throttled) struct MemberRequestTests {
     private static let create = #"create {"local":"us","regions":["us","eu"],"entriesMax":5}"#

@@ -1,7 +1,7 @@
 import Foundation
 import Holdfast
+import HoldfastPlatform
 import HoldfastTesting
-import Platform
 import RaftApply
 
 /// An application on the engine in memory, which tags the plug's entries and has entries of its own.

@@ -1,12 +1,12 @@
 import Foundation
 import Holdfast
+import HoldfastPlatform
 import HoldfastTesting
-import Platform
+import HoldfastTextFormats
 import RegionFailover
 import ReplayStore
 import TestSupport
 import Testing
-import TextFormats
 
 @testable import RaftApply
 

@@ -1,11 +1,11 @@
 import Foundation
 import Holdfast
+import HoldfastStoreTools
 import HoldfastTesting
 import RaftApply
 import RegionFailover
 import ReplayFormat
 import ReplayStore
-import StoreTools
 import TestSupport
 import Testing
 

@@ -1,7 +1,7 @@
 import Foundation
+import HoldfastStoreTools
 import HoldfastTesting
 import ReplayStore
-import StoreTools
 import TestSupport
 import Testing
 

@@ -1,12 +1,12 @@
 import Foundation
 import HoldfastTesting
+import HoldfastTextFormats
 import TestSupport
 import Testing
-import TextFormats
 
 @testable import Holdfast
+@testable import HoldfastServerAPI
 @testable import RaftApply
-@testable import ServerAPI
 
 @Suite("The conditions and causes of commands", .throttled) struct ContextTests {
     private static let commands: [FailoverCommand] = [

@@ -1,11 +1,11 @@
 import Holdfast
 import HoldfastTesting
+import HoldfastTextFormats
 import Logging
 import TestSupport
 import Testing
-import TextFormats
 
-@testable import ServerAPI
+@testable import HoldfastServerAPI
 
 /// The API of a local node with the regions us, eu and ap, without a server.
 struct LocalAPI {

@@ -1,9 +1,9 @@
 import Holdfast
+import HoldfastTextFormats
 import TestSupport
 import Testing
-import TextFormats
 
-@testable import ServerAPI
+@testable import HoldfastServerAPI
 
 @Suite("The problems of a node", .throttled) struct ProblemTests {
     private func problems(_ node: LocalAPI) async throws -> [(text: String, isCommand: Bool)] {

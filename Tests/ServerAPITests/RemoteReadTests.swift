@@ -1,10 +1,10 @@
 import Holdfast
 import HoldfastTesting
+import HoldfastTextFormats
 import TestSupport
 import Testing
-import TextFormats
 
-@testable import ServerAPI
+@testable import HoldfastServerAPI
 
 @Suite("Reading a store through excerpts", .throttled) struct RemoteReadTests {
     private typealias Rows = [[UInt8]]

@@ -1,9 +1,9 @@
 import Holdfast
+import HoldfastTextFormats
 import TestSupport
 import Testing
-import TextFormats
 
-@testable import ServerAPI
+@testable import HoldfastServerAPI
 
 @Suite("The roles of tokens", .throttled) struct RoleTests {
     /// The routes that a service may use to change something; only operators may use any other POST that does.

@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 public import Testing
 
 /// Limits how many tests run at the same time.

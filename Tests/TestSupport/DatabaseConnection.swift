@@ -1,7 +1,7 @@
 import Foundation
 import Glibc
 package import Holdfast
-import Platform
+import HoldfastPlatform
 
 /// A connection to SQLite or PostgreSQL, in a process of its own that can be killed.
 package final class DatabaseConnection: Sendable {

@@ -1,6 +1,6 @@
 package import Foundation
+private import HoldfastZstd
 private import ReplayFormat
-private import Zstd
 
 /// A store, a receiver's store or a replicated log that some version wrote, and that is kept with the tests.
 ///

@@ -1,4 +1,4 @@
-package import LMDB
+package import HoldfastLMDB
 
 /// Direct access to the data in LMDB, without the checks of a store.
 package enum LMDBPairs {

@@ -1,5 +1,5 @@
+import HoldfastPlatform
 public import Logging
-import Platform
 package import ReplayStore
 
 /// The log messages of a store.

@@ -1,6 +1,6 @@
 import Foundation
 private import Glibc
-package import Platform
+package import HoldfastPlatform
 
 /// Owns the processes that a test case or a suite starts, and kills them when it ends or times out.
 ///

@@ -1,6 +1,6 @@
 public import Foundation
 private import Glibc
-private import Platform
+private import HoldfastPlatform
 
 /// A program in a process of its own, with the interface of `Foundation.Process`.
 ///

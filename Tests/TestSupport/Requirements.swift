@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 public import Testing
 
 extension Trait where Self == ConditionTrait {

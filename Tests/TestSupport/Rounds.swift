@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 
 /// How much of a seeded or combinatorial test runs: a sample by default, and all of it with `HOLDFAST_THOROUGH=1`.
 ///

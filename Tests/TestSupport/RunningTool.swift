@@ -1,7 +1,7 @@
 import Foundation
 import Glibc
+import HoldfastPlatform
 import HoldfastTesting
-import Platform
 
 /// The tool in a process that reads from a pipe, and whose output can be read while it runs.
 package final class RunningTool {

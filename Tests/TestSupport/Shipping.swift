@@ -1,5 +1,5 @@
 package import Holdfast
-import Platform
+import HoldfastPlatform
 package import ReplayStore
 
 /// The entries that a region received.

@@ -1,4 +1,4 @@
-import Platform
+import HoldfastPlatform
 
 /// A client of a control socket that sends any bytes.
 package struct SocketClient: Sendable {

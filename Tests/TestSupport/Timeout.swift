@@ -1,5 +1,5 @@
 import Foundation
-private import Platform
+private import HoldfastPlatform
 public import Testing
 
 /// Fails and cancels a test case that hangs, and kills its processes.

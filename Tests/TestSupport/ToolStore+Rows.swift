@@ -1,5 +1,5 @@
 package import Holdfast
-package import LMDB
+package import HoldfastLMDB
 import ReplayFormat
 import ReplayStore
 

@@ -1,6 +1,6 @@
 package import Holdfast
+import HoldfastPlatform
 package import HoldfastTesting
-import Platform
 
 /// Three regions with write-ahead replication in this process; `us` is the first primary.
 package final class WALDeployment: Sendable {

@@ -1,6 +1,6 @@
 package import Holdfast
+package import HoldfastPlatform
 import Logging
-package import Platform
 
 /// A region with a `ReplicatedDatabase` whose writes are SQL statements, and whose connections a test can disturb.
 package final class WALRegion: Sendable {

@@ -1,5 +1,5 @@
 import Glibc
-import Platform
+import HoldfastPlatform
 
 /// Runs the parts of tests that need a process of their own, for example because the test kills it.
 @main enum TestWorker {

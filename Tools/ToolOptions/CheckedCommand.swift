@@ -1,5 +1,5 @@
 package import ArgumentParser
-private import TextFormats
+private import HoldfastTextFormats
 
 extension ParsableCommand {
     /// Parses the arguments of a program, with the checks that the parser lacks.

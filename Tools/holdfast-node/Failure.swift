@@ -2,8 +2,8 @@
 import ArgumentParser
 import Glibc
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 /// The error with which a subcommand ends: its message, and the exit code that `holdfast` has for the same cause.
 struct Failure: Error, Equatable {

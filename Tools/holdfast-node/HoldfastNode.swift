@@ -1,7 +1,7 @@
 import ArgumentParser
 import Holdfast
-import Platform
-import ToolOptions
+import HoldfastPlatform
+import HoldfastToolOptions
 
 #if Server
 /// `holdfast-node`: serves a local store or a replica over HTTP, or shows the status of a node.

@@ -1,9 +1,9 @@
 #if Server
 import ArgumentParser
 import Foundation
+import HoldfastPlatform
+import HoldfastTextFormats
 import Logging
-import Platform
-import TextFormats
 
 /// Writes the log of a node to standard error.
 ///

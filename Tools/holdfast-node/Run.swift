@@ -3,12 +3,12 @@ import ArgumentParser
 import Foundation
 import HTTPTransport
 import Holdfast
+import HoldfastPlatform
+import HoldfastServerAPI
+import HoldfastTextFormats
+import HoldfastToolOptions
 import Logging
 import NIOPosix
-import Platform
-import ServerAPI
-import TextFormats
-import ToolOptions
 import UnixSignals
 
 /// Runs a node with an HTTP API: on a local store, or as a replica.

@@ -3,10 +3,10 @@ import ArgumentParser
 import Foundation
 import HTTPTransport
 import Holdfast
+import HoldfastPlatform
+import HoldfastServerAPI
+import HoldfastTextFormats
 import NIOPosix
-import Platform
-import TextFormats
-import ServerAPI
 
 /// The `status` subcommand, which shows the replicas, the regions, and any problems with a suggested action for each.
 struct Status: AsyncParsableCommand {

@@ -1,7 +1,7 @@
 import ArgumentParser
 import Holdfast
-import Platform
-import ToolOptions
+import HoldfastPlatform
+import HoldfastToolOptions
 
 @main struct HoldfastTool: AsyncParsableCommand {
     static let configuration = CommandConfiguration(

@@ -1,9 +1,9 @@
 import ArgumentParser
 import Holdfast
-import LMDB
+import HoldfastLMDB
+import HoldfastToolOptions
+import HoldfastZstd
 import ReplayFormat
-import ToolOptions
-import Zstd
 
 struct Version: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -20,7 +20,8 @@ struct Version: ParsableCommand {
     func run() throws {
         try format.forObject.print([
             Field("holdfast", programVersion), Field("format", UInt64(Superblock.currentVersion)),
-            Field("lmdb", LMDB.Environment.version), Field("zstd", FrameCodec.version), Field("swift", Self.swift),
+            Field("lmdb", HoldfastLMDB.Environment.version), Field("zstd", FrameCodec.version),
+            Field("swift", Self.swift),
         ])
     }
 

@@ -1,7 +1,7 @@
-internal import Curl
 internal import FoundationEssentials
 internal import Holdfast
-internal import TextFormats
+internal import HoldfastCurl
+internal import HoldfastTextFormats
 
 extension CurlResponse {
     /// The beginning of the body, to quote in an error message.

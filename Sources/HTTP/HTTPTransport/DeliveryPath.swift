@@ -1,5 +1,5 @@
 package import Holdfast
-private import TextFormats
+private import HoldfastTextFormats
 
 /// The value of the header `Holdfast-Via`: the queue that sends a request, and those that have forwarded it.
 package struct DeliveryPath: Sendable, Hashable, CustomStringConvertible {

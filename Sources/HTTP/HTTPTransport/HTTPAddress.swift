@@ -1,5 +1,5 @@
 package import FoundationEssentials
-private import TextFormats
+private import HoldfastTextFormats
 
 /// A URL from a command line, which is sent as it was given.
 ///

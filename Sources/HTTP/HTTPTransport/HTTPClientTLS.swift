@@ -1,4 +1,4 @@
-package import TextFormats
+package import HoldfastTextFormats
 
 /// The PEM files with which ``HTTPSink`` and ``HTTPLink`` verify a server, and identify themselves to it.
 ///

@@ -1,7 +1,7 @@
-private import Curl
 public import FoundationEssentials
 public import Holdfast
-private import Platform
+private import HoldfastCurl
+private import HoldfastPlatform
 
 /// Connects a region to the controller of a `RegionService` over HTTP, with one `POST` for each message.
 ///

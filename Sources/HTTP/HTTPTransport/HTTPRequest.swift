@@ -1,7 +1,7 @@
-internal import Curl
 internal import FoundationEssentials
 internal import Holdfast
-package import TextFormats
+internal import HoldfastCurl
+package import HoldfastTextFormats
 
 extension CurlRequest {
     /// Creates a request with the user's `headers`; `type` is the `Content-Type` unless those headers set one.

@@ -1,8 +1,8 @@
-internal import Curl
 public import FoundationEssentials
 public import Holdfast
-package import TextFormats
-private import Zstd
+internal import HoldfastCurl
+package import HoldfastTextFormats
+private import HoldfastZstd
 
 /// Delivers a region's queue over HTTP: each batch is a `POST`, and counts as delivered once the response is 2xx.
 ///

@@ -1,9 +1,9 @@
-private import Curl
 private import Dispatch
 internal import FoundationEssentials
 package import Holdfast
-private import Platform
-package import TextFormats
+private import HoldfastCurl
+private import HoldfastPlatform
+package import HoldfastTextFormats
 
 /// Reads and changes the store of a `holdfast-node` through its HTTP API; each call blocks until the response.
 package struct NodeClient: Sendable {

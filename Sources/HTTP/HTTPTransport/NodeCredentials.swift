@@ -1,5 +1,5 @@
-private import Platform
-private import TextFormats
+private import HoldfastPlatform
+private import HoldfastTextFormats
 
 /// The credentials with which `holdfast` and `holdfast-node status` call a node.
 ///

@@ -1,8 +1,8 @@
-internal import Curl
 internal import FoundationEssentials
 internal import Holdfast
-private import Platform
-private import TextFormats
+internal import HoldfastCurl
+private import HoldfastPlatform
+private import HoldfastTextFormats
 
 /// Builds the errors of a ``NodeClient``, and attributes each one either to the node or to a proxy on the way.
 ///

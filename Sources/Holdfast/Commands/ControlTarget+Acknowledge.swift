@@ -1,7 +1,7 @@
+internal import HoldfastZstd
 package import RegionFailover
 package import ReplayFormat
 package import ReplayStore
-internal import Zstd
 
 // A client acknowledges a position some time after it has read it. If the store was rolled back meanwhile, that
 // position can hold a write that nobody has read.

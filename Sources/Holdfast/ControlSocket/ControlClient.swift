@@ -1,9 +1,9 @@
 private import Glibc
-internal import Platform
+internal import HoldfastPlatform
+internal import HoldfastTextFormats
 package import RegionFailover
 package import ReplayFormat
 package import ReplayStore
-internal import TextFormats
 
 /// A blocking client for the control socket of the service that has a store open.
 ///

@@ -1,6 +1,6 @@
-internal import Platform
+internal import HoldfastPlatform
+internal import HoldfastTextFormats
 internal import ReplayStore
-internal import TextFormats
 
 /// The server side of one client connection to a ``ControlServer``.
 final class ControlConnection: Sendable {

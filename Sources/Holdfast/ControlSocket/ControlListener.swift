@@ -1,6 +1,6 @@
 private import Glibc
+internal import HoldfastPlatform
 internal import Logging
-internal import Platform
 internal import ReplayStore
 
 /// The listening socket of a ``ControlServer``, and its socket file in the store's directory.

@@ -1,7 +1,7 @@
+package import HoldfastTextFormats
 internal import RegionFailover
 package import ReplayFormat
 package import ReplayStore
-package import TextFormats
 
 /// A request or response on the control socket; `Documentation/ControlSocket.md` specifies the wire format.
 package struct ControlMessage: Sendable {

@@ -1,5 +1,5 @@
+internal import HoldfastPlatform
 package import Logging
-internal import Platform
 internal import ReplayStore
 
 /// Serves the clients of a control socket from an event loop on a dedicated thread.

@@ -1,8 +1,8 @@
-internal import Platform
+internal import HoldfastPlatform
+internal import HoldfastTextFormats
 internal import RegionFailover
 internal import ReplayFormat
 package import ReplayStore
-internal import TextFormats
 
 /// Executes the requests of one client.
 ///

@@ -1,7 +1,7 @@
+package import HoldfastTextFormats
 package import RegionFailover
 package import ReplayFormat
 package import ReplayStore
-package import TextFormats
 
 /// The interface through which ``ControlSession`` and ``LeadChange`` use a local or replicated controller.
 package protocol ControlTarget: StoreQueues {

@@ -1,7 +1,7 @@
+internal import HoldfastTextFormats
 internal import RegionFailover
 internal import ReplayFormat
 package import ReplayStore
-internal import TextFormats
 
 // Encodes command outcomes and compound request values as the JSON fields of control messages.
 

@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 
 extension TimeSource {
     /// A time source for polling: a sleep or a deadline ends when either this source or the system's clock reaches it.

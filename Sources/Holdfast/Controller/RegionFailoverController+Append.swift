@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 public import RegionFailover
 public import ReplayFormat
 public import ReplayStore

@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 public import RegionFailover
 internal import ReplayFormat
 public import ReplayStore

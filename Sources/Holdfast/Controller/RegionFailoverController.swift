@@ -1,5 +1,5 @@
+private import HoldfastPlatform
 private import Logging
-private import Platform
 public import RegionFailover
 public import ReplayFormat
 public import ReplayStore

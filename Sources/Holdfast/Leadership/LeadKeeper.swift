@@ -1,5 +1,5 @@
+private import HoldfastPlatform
 public import Logging
-private import Platform
 public import RegionFailover
 internal import ReplayStore
 

@@ -1,5 +1,5 @@
+package import HoldfastTextFormats
 public import RegionFailover
-package import TextFormats
 
 /// The primary region and its epoch.
 public struct Lead: Sendable, Hashable {

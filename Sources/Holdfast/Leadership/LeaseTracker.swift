@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 package import RegionFailover
 internal import ReplayStore
 internal import Synchronization

@@ -1,7 +1,7 @@
+internal import HoldfastTextFormats
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
-internal import TextFormats
 
 /// What a client of the HTTP API may do; each role includes the ones before it.
 package enum Role: String, CaseIterable, Comparable, Sendable {

@@ -1,7 +1,7 @@
+package import HoldfastTextFormats
 package import RegionFailover
 package import ReplayFormat
 package import ReplayStore
-package import TextFormats
 
 /// A partial update of a deployment's configuration; fields that the request omits keep their values.
 package struct DeploymentChange: Sendable {

@@ -1,7 +1,7 @@
+package import HoldfastTextFormats
 package import RegionFailover
 internal import ReplayFormat
 package import ReplayStore
-package import TextFormats
 
 /// Retries dead letters, after checking that they would not overwrite newer writes with stale values.
 package struct GuardedRetry: Sendable {

@@ -1,6 +1,6 @@
+package import HoldfastTextFormats
 package import ReplayFormat
 internal import ReplayStore
-package import TextFormats
 
 // Validation and partial updates of a queue's settings.
 

@@ -1,7 +1,7 @@
+package import HoldfastTextFormats
 internal import RegionFailover
 package import ReplayFormat
 internal import ReplayStore
-package import TextFormats
 
 // The JSON encoding of the `remove` request, and of what a move or an export adds to `append`.
 

@@ -1,5 +1,5 @@
 private import Dispatch
-internal import Platform
+internal import HoldfastPlatform
 public import ReplayFormat
 public import ReplayStore
 

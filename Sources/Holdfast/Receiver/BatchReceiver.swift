@@ -1,7 +1,7 @@
+private import HoldfastTextFormats
+private import HoldfastZstd
 public import ReplayFormat
 internal import ReplayStore
-private import TextFormats
-private import Zstd
 
 /// Receives the requests of `HTTPSink`: it decompresses and decodes each batch, and keeps the batches in order.
 ///

@@ -1,8 +1,8 @@
 private import Glibc
-internal import LMDB
+internal import HoldfastLMDB
+private import HoldfastPages
+internal import HoldfastPlatform
 private import Logging
-private import Pages
-internal import Platform
 internal import ReplayFormat
 internal import ReplayStore
 

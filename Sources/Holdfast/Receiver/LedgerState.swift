@@ -1,4 +1,4 @@
-internal import LMDB
+internal import HoldfastLMDB
 internal import ReplayFormat
 public import ReplayStore
 

@@ -1,5 +1,5 @@
-internal import LMDB
-internal import Platform
+internal import HoldfastLMDB
+internal import HoldfastPlatform
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore

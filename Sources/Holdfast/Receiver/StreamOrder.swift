@@ -1,4 +1,4 @@
-internal import Platform
+internal import HoldfastPlatform
 internal import ReplayStore
 
 /// The reorder buffer for pipelined batches: it holds each batch until its predecessor has been applied.

@@ -1,7 +1,7 @@
+internal import HoldfastTextFormats
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
-internal import TextFormats
 
 /// A transport from a region to a controller in another process.
 ///

@@ -1,5 +1,5 @@
-private import Bytes
-private import Platform
+private import HoldfastBytes
+private import HoldfastPlatform
 internal import RegionFailover
 internal import ReplayStore
 

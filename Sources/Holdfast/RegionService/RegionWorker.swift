@@ -1,4 +1,4 @@
-internal import Platform
+internal import HoldfastPlatform
 internal import ReplayStore
 
 /// The component of a ``RegionService`` that sends the region's writes to the store.

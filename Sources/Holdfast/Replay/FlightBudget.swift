@@ -1,4 +1,4 @@
-internal import Platform
+internal import HoldfastPlatform
 
 /// A process-wide memory budget for batches in flight.
 ///

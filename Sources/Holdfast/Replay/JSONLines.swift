@@ -1,6 +1,6 @@
+package import HoldfastTextFormats
 public import ReplayFormat
 public import ReplayStore
-package import TextFormats
 
 // The JSON Lines wire format in which entries are delivered to other regions.
 

@@ -1,5 +1,5 @@
+internal import HoldfastPlatform
 internal import Logging
-internal import Platform
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore

@@ -1,4 +1,4 @@
-internal import Platform
+internal import HoldfastPlatform
 internal import RegionFailover
 internal import ReplayStore
 

@@ -1,4 +1,4 @@
-internal import Platform
+internal import HoldfastPlatform
 public import RegionFailover
 public import ReplayStore
 

@@ -1,5 +1,5 @@
+internal import HoldfastPlatform
 internal import Logging
-internal import Platform
 private import RegionFailover
 internal import ReplayStore
 

@@ -1,4 +1,4 @@
-internal import Platform
+internal import HoldfastPlatform
 
 /// A reference count that lets the last service to stop close the controller during a graceful shutdown.
 ///

@@ -1,7 +1,7 @@
+package import HoldfastTextFormats
 internal import RegionFailover
 package import ReplayFormat
 internal import ReplayStore
-package import TextFormats
 
 // The messages between a store and the regions' databases. They are encoded as a `ControlMessage`.
 

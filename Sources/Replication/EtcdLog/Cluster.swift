@@ -1,8 +1,8 @@
 #if Etcd
-internal import EtcdProtocol
 internal import GRPCNIOTransportHTTP2Posix
+internal import HoldfastEtcdProtocol
+internal import HoldfastPlatform
 internal import NIOPosix
-internal import Platform
 internal import ReplayStore
 internal import SwiftProtobuf
 

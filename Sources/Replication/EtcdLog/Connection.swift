@@ -2,11 +2,11 @@
 internal import GRPCCore
 internal import GRPCNIOTransportHTTP2Posix
 internal import GRPCProtobuf
+internal import HoldfastPlatform
 internal import NIOCore
 internal import ReplayStore
 internal import SwiftProtobuf
 internal import Synchronization
-internal import Platform
 
 /// The gRPC connection to one member of the etcd cluster.
 ///

@@ -1,9 +1,9 @@
 #if Etcd
 internal import GRPCCore
 internal import Glibc
+internal import HoldfastPlatform
 internal import NIOCore
 internal import NIOSSL
-internal import Platform
 
 /// A diagnosis of why a member cannot be reached, with advice for the operator.
 struct ConnectionFault: Sendable {

@@ -1,6 +1,6 @@
 #if Etcd
-internal import EtcdProtocol
-internal import Platform
+internal import HoldfastEtcdProtocol
+internal import HoldfastPlatform
 internal import RaftApply
 internal import SwiftProtobuf
 

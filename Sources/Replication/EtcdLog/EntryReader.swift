@@ -1,8 +1,8 @@
 #if Etcd
-internal import EtcdProtocol
 internal import FoundationEssentials
 internal import GRPCCore
-internal import Platform
+internal import HoldfastEtcdProtocol
+internal import HoldfastPlatform
 internal import RaftApply
 internal import ReplayStore
 internal import SwiftProtobuf

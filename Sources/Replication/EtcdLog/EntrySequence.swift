@@ -1,6 +1,6 @@
 #if Etcd
-internal import EtcdProtocol
 internal import FoundationEssentials
+internal import HoldfastEtcdProtocol
 internal import RaftApply
 
 /// Turns the events of one watch into entries, and verifies that none is missing.

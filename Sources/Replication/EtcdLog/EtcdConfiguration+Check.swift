@@ -1,8 +1,8 @@
 #if Etcd
 internal import GRPCNIOTransportHTTP2Posix
+private import HoldfastTextFormats
 private import NIOSSL
 internal import ReplayStore
-private import TextFormats
 
 extension EtcdConfiguration {
     /// Throws `invalidConfiguration` if a value is outside its limits, or a file cannot be used.

@@ -1,6 +1,6 @@
 #if Etcd
-internal import EtcdProtocol
 internal import FoundationEssentials
+internal import HoldfastEtcdProtocol
 package import RaftApply
 package import ReplayStore
 internal import SwiftProtobuf

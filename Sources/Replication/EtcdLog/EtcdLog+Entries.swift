@@ -1,6 +1,6 @@
 #if Etcd
-internal import EtcdProtocol
-private import Platform
+internal import HoldfastEtcdProtocol
+private import HoldfastPlatform
 public import RaftApply
 internal import ReplayStore
 

@@ -1,7 +1,7 @@
 #if Etcd
-internal import EtcdProtocol
 internal import FoundationEssentials
-internal import Platform
+internal import HoldfastEtcdProtocol
+internal import HoldfastPlatform
 internal import SwiftProtobuf
 
 /// A period in which etcd, or one of its members, has not served this process.

@@ -1,11 +1,11 @@
 #if Etcd
-internal import EtcdProtocol
 internal import FoundationEssentials
 internal import GRPCCore
+internal import HoldfastEtcdProtocol
+internal import HoldfastPlatform
 public import RaftApply
 internal import ReplayStore
 internal import SwiftProtobuf
-internal import Platform
 
 extension EtcdLog {
     /// Waits until this member is elected leader, and then runs `body`.

@@ -1,6 +1,6 @@
 #if Etcd
-internal import EtcdProtocol
 internal import FoundationEssentials
+internal import HoldfastEtcdProtocol
 package import ReplayStore
 
 /// The process that runs a replica, as registered in etcd.

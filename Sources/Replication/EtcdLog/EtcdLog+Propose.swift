@@ -1,5 +1,5 @@
 #if Etcd
-internal import EtcdProtocol
+internal import HoldfastEtcdProtocol
 public import RaftApply
 public import ReplayStore
 internal import SwiftProtobuf

@@ -1,7 +1,7 @@
 #if Etcd
-internal import EtcdProtocol
 internal import FoundationEssentials
-internal import Platform
+internal import HoldfastEtcdProtocol
+internal import HoldfastPlatform
 internal import RaftApply
 public import ReplayStore
 internal import SwiftProtobuf

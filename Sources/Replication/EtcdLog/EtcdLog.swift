@@ -1,10 +1,10 @@
 #if Etcd
-internal import EtcdProtocol
 internal import FoundationEssentials
+internal import HoldfastEtcdProtocol
+internal import HoldfastPlatform
 public import Logging
 public import RaftApply
 public import ReplayStore
-internal import Platform
 
 /// A replicated log on an etcd cluster.
 ///

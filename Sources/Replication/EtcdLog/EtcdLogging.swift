@@ -1,6 +1,6 @@
 #if Etcd
+internal import HoldfastPlatform
 internal import Logging
-internal import Platform
 
 /// The log messages of an ``EtcdLog``.
 struct EtcdLogging: Sendable {

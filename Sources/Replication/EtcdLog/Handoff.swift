@@ -1,5 +1,5 @@
 #if Etcd
-internal import Platform
+internal import HoldfastPlatform
 
 /// A channel from one task to another, which buffers one element and applies backpressure.
 ///

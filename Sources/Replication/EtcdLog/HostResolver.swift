@@ -1,7 +1,7 @@
 #if Etcd
 internal import GRPCCore
 internal import GRPCNIOTransportHTTP2Posix
-internal import Platform
+internal import HoldfastPlatform
 
 /// Resolves the host name of a member through `HostLookup`, so that it cannot delay the names of the other members.
 struct HostResolver: NameResolverFactory {

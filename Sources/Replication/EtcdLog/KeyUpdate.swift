@@ -1,5 +1,5 @@
 #if Etcd
-internal import EtcdProtocol
+internal import HoldfastEtcdProtocol
 internal import ReplayStore
 internal import SwiftProtobuf
 

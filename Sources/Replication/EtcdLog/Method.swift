@@ -1,6 +1,6 @@
 #if Etcd
-internal import EtcdProtocol
 internal import GRPCCore
+internal import HoldfastEtcdProtocol
 internal import SwiftProtobuf
 
 /// A method of etcd's gRPC interface.

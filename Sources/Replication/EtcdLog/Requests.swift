@@ -1,6 +1,6 @@
 #if Etcd
-internal import EtcdProtocol
 internal import FoundationEssentials
+internal import HoldfastEtcdProtocol
 internal import SwiftProtobuf
 
 extension Cluster {

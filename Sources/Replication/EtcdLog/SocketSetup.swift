@@ -1,7 +1,7 @@
 #if Etcd
+internal import HoldfastPlatform
 internal import NIOCore
 internal import NIOSSL
-internal import Platform
 
 /// Prepares each new socket of a member's gRPC client.
 final class SocketSetup: Sendable {

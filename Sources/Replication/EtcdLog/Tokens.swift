@@ -1,5 +1,5 @@
 #if Etcd
-internal import EtcdProtocol
+internal import HoldfastEtcdProtocol
 internal import SwiftProtobuf
 
 /// Caches the user's authentication token for all calls, because etcd's password check is deliberately slow.

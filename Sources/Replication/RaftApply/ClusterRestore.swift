@@ -1,10 +1,10 @@
 internal import Holdfast
+internal import HoldfastPlatform
+private import HoldfastStoreTools
 private import Logging
-internal import Platform
 package import RegionFailover
 internal import ReplayFormat
 package import ReplayStore
-private import StoreTools
 
 /// Bootstraps a new cluster from a closed store or a backup, by writing the first replica and creating the log.
 ///

@@ -1,5 +1,5 @@
 internal import Holdfast
-internal import Platform
+internal import HoldfastPlatform
 internal import RegionFailover
 public import ReplayStore
 

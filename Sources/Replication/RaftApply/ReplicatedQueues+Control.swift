@@ -1,9 +1,9 @@
 internal import Holdfast
+internal import HoldfastTextFormats
 private import Logging
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
-internal import TextFormats
 
 extension ReplicatedQueues: ControlTarget {
     var isReplica: Bool { true }

@@ -1,6 +1,6 @@
 package import Holdfast
+package import HoldfastTextFormats
 internal import RaftApply
-package import TextFormats
 
 /// The deployment that `[deployment]` or `--deployment` declares, which a node creates if there is none.
 package struct Declaration: Sendable, Equatable {

@@ -1,5 +1,5 @@
 private import Holdfast
-private import Platform
+private import HoldfastPlatform
 
 /// Tells the requests of a connection that the client has closed it, or at least its own side.
 ///

@@ -1,5 +1,5 @@
 private import Holdfast
-private import Platform
+private import HoldfastPlatform
 
 /// The graceful shutdown of a node, which its parts observe and can delay.
 ///

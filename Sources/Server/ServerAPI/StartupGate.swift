@@ -1,6 +1,6 @@
 internal import Holdfast
-private import Platform
-internal import TextFormats
+private import HoldfastPlatform
+internal import HoldfastTextFormats
 
 /// Answers requests from the moment that the process runs, and passes them to the API once the store is open.
 ///

@@ -1,5 +1,5 @@
 internal import Holdfast
-package import TextFormats
+package import HoldfastTextFormats
 
 /// The tokens that clients of the HTTP API send, each with its role.
 package struct Tokens: Sendable {

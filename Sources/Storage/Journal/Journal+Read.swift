@@ -1,5 +1,5 @@
 private import Glibc
-private import Platform
+private import HoldfastPlatform
 
 extension Journal {
     /// Passes each record after `number` to `body` in order, and returns whether the journal's end is clean, torn or

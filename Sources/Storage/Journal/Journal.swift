@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 
 /// The writing side of a write-ahead journal: consecutively numbered records in preallocated files that are recycled.
 ///

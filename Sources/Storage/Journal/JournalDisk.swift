@@ -1,5 +1,5 @@
 private import Glibc
-package import Platform
+package import HoldfastPlatform
 
 /// The disk operations that a journal's writer needs; tests use a disk that simulates a power failure.
 package protocol JournalDisk: Sendable {

@@ -1,4 +1,4 @@
-package import Platform
+package import HoldfastPlatform
 
 /// The identity of a journal, which distinguishes its files from those of earlier journals.
 package struct JournalID: Sendable, Hashable {

@@ -1,6 +1,6 @@
-private import Bytes
 private import Glibc
-private import Platform
+private import HoldfastBytes
+private import HoldfastPlatform
 
 /// The result of scanning the files of a journal once.
 struct JournalScan {

@@ -1,5 +1,5 @@
-private import Bytes
-internal import Platform
+private import HoldfastBytes
+internal import HoldfastPlatform
 
 /// The format of a journal: every byte of its files.
 ///

@@ -1,4 +1,4 @@
-package import Platform
+package import HoldfastPlatform
 
 /// An error for a data file that is damaged or cannot be read.
 package struct PageError: Error, Sendable, Hashable, CustomStringConvertible {

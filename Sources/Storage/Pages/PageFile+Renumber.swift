@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 
 extension PageFile {
     /// Rewrites the meta pages of a compact copy by LMDB, so that its last commit has the number `transaction`.

@@ -1,5 +1,5 @@
 private import Glibc
-package import Platform
+package import HoldfastPlatform
 
 /// Reads the data file of an LMDB environment page by page, without LMDB and without mapping it into memory.
 ///

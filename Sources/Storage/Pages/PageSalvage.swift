@@ -1,4 +1,4 @@
-package import Platform
+package import HoldfastPlatform
 
 /// A key-value pair found in a leaf page, anywhere in the file.
 package struct SalvagedPair: Sendable {

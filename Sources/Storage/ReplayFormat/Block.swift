@@ -1,4 +1,4 @@
-package import Bytes
+package import HoldfastBytes
 package import RegionFailover
 
 /// The header of a block, the stored unit of a queue; it precedes the frame, which holds the encoded entries.

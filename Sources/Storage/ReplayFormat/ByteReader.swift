@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 
 /// The error for bytes that violate the format; `description` says how.
 package struct FormatError: Error, Sendable, Hashable, CustomStringConvertible {

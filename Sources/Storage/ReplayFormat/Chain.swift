@@ -1,4 +1,4 @@
-package import Bytes
+package import HoldfastBytes
 package import RegionFailover
 
 /// A hash chain over all entries that a queue has ever accepted.

@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 package import RegionFailover
 
 /// What the comparison of the regions' databases has found, and how far it is: the row `comparison` of the superblock.

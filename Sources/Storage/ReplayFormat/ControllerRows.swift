@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 package import RegionFailover
 
 /// The rows of the table `controller`: the failover machine's snapshot.

@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 package import RegionFailover
 
 /// A row of a `dead` table: a dead letter, which is a rejected write that was set aside so that replay can continue.

@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 internal import RegionFailover
 
 /// The writes that have left one queue without being delivered: a row `departures/N` of the superblock.

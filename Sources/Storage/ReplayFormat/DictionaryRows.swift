@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 
 /// The rows of the table `dictionaries`: trained zstd dictionaries, by number.
 ///

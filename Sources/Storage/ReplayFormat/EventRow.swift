@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 package import RegionFailover
 
 /// The rows of the table `history`: events, each under its number.

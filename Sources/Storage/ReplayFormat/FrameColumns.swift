@@ -1,4 +1,4 @@
-internal import Bytes
+internal import HoldfastBytes
 internal import RegionFailover
 
 /// The entries of a frame in columnar form, with the offsets of their byte strings in the frame's content.

@@ -1,4 +1,4 @@
-internal import Bytes
+internal import HoldfastBytes
 package import RegionFailover
 
 /// The uncompressed content of a block: up to 256 entries, stored as columns, without their positions.

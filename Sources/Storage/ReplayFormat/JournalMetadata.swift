@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 
 /// The row `journal` of the table `superblock`, which records how much of the journal has been checkpointed.
 package struct JournalMetadata: Sendable, Hashable {

@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 
 /// Who changed the acting primary or removed entries, and why.
 package struct LeadCause: Sendable, Hashable {

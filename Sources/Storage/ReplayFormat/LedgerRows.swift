@@ -1,4 +1,4 @@
-package import Bytes
+package import HoldfastBytes
 package import RegionFailover
 
 /// A range of positions whose entries left a queue without being received: a row of the table `lost`.

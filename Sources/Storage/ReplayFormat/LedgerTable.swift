@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 package import RegionFailover
 
 /// The sub-databases of a receiver's store.

@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 
 /// The record that a queue has received the entries of another queue up to a position.
 ///

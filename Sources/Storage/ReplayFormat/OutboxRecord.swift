@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 package import RegionFailover
 
 /// What a store remembers about the outboxes that relay to it: the row `outbox` of the superblock.

@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 internal import RegionFailover
 
 extension OutstandingWrite.Kind {

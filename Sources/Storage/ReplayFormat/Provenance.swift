@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 package import RegionFailover
 
 /// A position that a write has had in some queue, which is evidence of its age.

@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 internal import RegionFailover
 
 /// Entries of a queue, in order, as they were read.

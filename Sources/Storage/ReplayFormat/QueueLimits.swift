@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 
 /// The limits of one region's queue, and the policy when a limit is reached.
 public struct QueueLimits: Sendable, Hashable {

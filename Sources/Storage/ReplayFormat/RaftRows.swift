@@ -1,4 +1,4 @@
-package import Bytes
+package import HoldfastBytes
 package import RegionFailover
 
 /// The rows of the table `raft`: the last entry that a replica has applied, and the sessions of its clients.

@@ -1,4 +1,4 @@
-package import Bytes
+package import HoldfastBytes
 package import RegionFailover
 
 /// The state of one queue, without its entries: a row of the table `regions`.

@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 
 /// The settings with which the replay service delivers one region's queue.
 ///

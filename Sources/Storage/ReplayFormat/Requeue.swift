@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 private import RegionFailover
 
 /// What an append says about writes that have been in a queue before.

@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 
 /// The superblock's rows that record which entries were queued again, as a copy of the store carries them.
 ///

@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 private import RegionFailover
 
 /// Consecutive entries that were queued again, and that also had consecutive positions before.

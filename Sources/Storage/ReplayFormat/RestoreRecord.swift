@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 package import RegionFailover
 
 /// A restore or a migration in the history of a store: one element of the row `restores` of the superblock.

@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 package import RegionFailover
 
 /// The last changes of the primary, of regions' states and of the configuration: the row `changes` of the superblock.

@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 
 /// One change of a table, as a record of the journal stores it.
 ///

@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 internal import RegionFailover
 
 /// The rules of the format that the decoders do not enforce.

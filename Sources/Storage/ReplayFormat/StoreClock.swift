@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 package import RegionFailover
 
 /// The row `clock` of the superblock, which derives the store's time from the machine's clocks.

@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 package import RegionFailover
 
 /// The writes for one region that an application has committed to its log, but that could not be queued.

@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 package import RegionFailover
 
 /// A place in the write-ahead log: the index of an entry, and its random tag.

@@ -1,6 +1,6 @@
-package import LMDB
-package import Pages
-package import Platform
+package import HoldfastLMDB
+package import HoldfastPages
+package import HoldfastPlatform
 package import RegionFailover
 package import ReplayFormat
 

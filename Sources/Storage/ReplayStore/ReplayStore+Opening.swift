@@ -1,7 +1,7 @@
 private import Glibc
-internal import LMDB
+internal import HoldfastLMDB
+internal import HoldfastPlatform
 private import Logging
-internal import Platform
 internal import RegionFailover
 internal import ReplayFormat
 

@@ -1,12 +1,12 @@
 internal import Dispatch
 private import Glibc
-internal import LMDB
+internal import HoldfastLMDB
+internal import HoldfastPlatform
+package import HoldfastZstd
 private import Logging
-internal import Platform
 package import RegionFailover
 package import ReplayFormat
 internal import Synchronization
-package import Zstd
 
 /// Durable replay queues, one for each region, in one LMDB environment.
 ///

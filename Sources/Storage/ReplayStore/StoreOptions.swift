@@ -1,7 +1,7 @@
-private import Journal
-private import LMDB
+private import HoldfastJournal
+private import HoldfastLMDB
+private import HoldfastPlatform
 public import Logging
-private import Platform
 
 /// The options for opening a store.
 public struct StoreOptions: Sendable {

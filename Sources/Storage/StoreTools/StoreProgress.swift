@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 
 /// Reports the progress of a long scan of a store to the process-wide observer, if one is registered.
 package enum StoreProgress {

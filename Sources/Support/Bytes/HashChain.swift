@@ -1,7 +1,7 @@
 // Unsafe: the bounds are checked once for all records. With a bounds check for each key and value, the loop took twice
 // as many instructions, not counting the hashing (measured with callgrind).
 
-private import CXXHash
+private import CHoldfastXXHash
 
 extension OutputSpan<UInt8> {
     /// Extends a hash chain by one record for each key and value, in order, and returns the last hash.

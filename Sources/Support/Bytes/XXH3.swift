@@ -1,6 +1,6 @@
 // Unsafe: the C function gets the pointer and the length of a span, and does not keep them.
 
-public import CXXHash
+public import CHoldfastXXHash
 
 /// The hash function for all checksums and the digest chain.
 ///

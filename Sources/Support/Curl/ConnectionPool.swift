@@ -1,6 +1,6 @@
 // Unsafe: libcurl's share handle is a pointer. Each transfer retains its pool, so the handle outlives all transfers.
 
-private import CCurl
+private import CHoldfastCurl
 
 /// The open connections to one server, and its cached DNS records.
 ///

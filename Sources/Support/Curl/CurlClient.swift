@@ -1,8 +1,8 @@
 // Unsafe: libcurl's handle is a pointer. It lives as long as the process.
 // This module is not part of `Platform`, so that only programs that use `HoldfastHTTP` link libcurl.
 
-private import CCurl
-private import Platform
+private import CHoldfastCurl
+private import HoldfastPlatform
 
 /// Sends HTTP requests on one thread, and reuses their connections until a request fails.
 ///

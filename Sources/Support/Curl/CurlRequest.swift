@@ -1,6 +1,6 @@
 // Unsafe: `curl_getdate` takes a pointer to a string, and uses it only during the call.
 
-private import CCurl
+private import CHoldfastCurl
 
 /// An HTTP request.
 package struct CurlRequest: Sendable {

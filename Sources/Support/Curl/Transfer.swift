@@ -1,8 +1,8 @@
 // Unsafe: libcurl keeps pointers to the transfer, its headers and its error text. `deinit` frees libcurl's handle
 // before the memory to which those point.
 
-private import CCurl
-private import Platform
+private import CHoldfastCurl
+private import HoldfastPlatform
 
 /// A request in flight, and the part of its response that has arrived.
 ///

@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 
 /// Divides the address space of a process between LMDB's memory maps and the heap.
 ///

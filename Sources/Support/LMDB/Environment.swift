@@ -1,6 +1,6 @@
-private import CLMDB
+private import CHoldfastLMDB
 private import Glibc
-package import Platform
+package import HoldfastPlatform
 private import Synchronization
 
 /// One open LMDB environment, shared by one writer thread and any readers.

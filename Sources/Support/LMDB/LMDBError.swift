@@ -1,4 +1,4 @@
-private import CLMDB
+private import CHoldfastLMDB
 private import Glibc
 
 /// A status that LMDB or the system returned, with the call that returned it.

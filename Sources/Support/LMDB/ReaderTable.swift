@@ -1,7 +1,7 @@
 // Unsafe: other processes also change the table's memory; every access is in C, with atomic operations or under its
 // mutex.
 
-private import CLMDB
+private import CHoldfastLMDB
 private import Glibc
 
 /// LMDB's table of readers, mapped from its lock file.

@@ -1,4 +1,4 @@
-private import CLMDB
+private import CHoldfastLMDB
 private import Glibc
 
 /// A named database inside an environment, open until the environment closes.

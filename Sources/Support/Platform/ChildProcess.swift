@@ -1,7 +1,7 @@
 // Unsafe: posix_spawn and waitpid take pointers to values that are valid for the call; the copied strings are freed
 // afterwards.
 
-private import CPlatform
+private import CHoldfastPlatform
 private import Glibc
 
 /// A child process.

@@ -1,6 +1,6 @@
 // Unsafe: pwrite takes the pointer and length of a span, and does not keep them.
 
-private import CPlatform
+private import CHoldfastPlatform
 private import Glibc
 
 /// Positioned writes (`pwrite`) and data-only syncs (`fdatasync`).

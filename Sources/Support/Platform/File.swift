@@ -1,6 +1,6 @@
 // Unsafe: the system calls take pointers to memory that is valid for the call, with its length.
 
-private import CPlatform
+private import CHoldfastPlatform
 private import Glibc
 
 /// A call to the operating system that failed.

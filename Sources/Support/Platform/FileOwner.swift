@@ -1,6 +1,6 @@
 // Unsafe: paths are passed to C as pointers that are valid for the call.
 
-private import CPlatform
+private import CHoldfastPlatform
 private import Glibc
 
 /// The owner and the permissions of a file.

@@ -1,6 +1,6 @@
 // Unsafe: statfs takes pointers to a path and a buffer, which are valid for the call.
 
-internal import CPlatform
+internal import CHoldfastPlatform
 internal import Glibc
 
 extension FileSystem {

@@ -1,6 +1,6 @@
 // Unsafe: paths, directory streams and stat buffers are passed to C as pointers that are valid for one call or loop.
 
-internal import CPlatform
+internal import CHoldfastPlatform
 internal import Glibc
 
 /// The kind of a file system, according to `statfs`.

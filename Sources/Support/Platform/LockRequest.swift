@@ -1,7 +1,7 @@
 // Unsafe: the waiting thread, which is written in C, reads the descriptor and the lock type through a pointer. That
 // memory is freed only after the thread has ended.
 
-private import CPlatform
+private import CHoldfastPlatform
 private import Glibc
 
 /// A pending request for the lock of an open file.

@@ -1,7 +1,7 @@
 // Unsafe: clocks, limits, signal sets and the environment are C pointers that are valid for the call; pthread_create
 // gets an object that is retained before the call and released by the thread.
 
-internal import CPlatform
+internal import CHoldfastPlatform
 internal import Glibc
 private import Synchronization
 

@@ -1,6 +1,6 @@
 // Unsafe: ioctl, termios and signal functions take pointers to values that are valid for the call.
 
-private import CPlatform
+private import CHoldfastPlatform
 private import Glibc
 
 /// The size of a terminal in characters.

@@ -1,6 +1,6 @@
 // Unsafe: the system calls take pointers to an address or a buffer that is valid for the call, with its length.
 
-private import CPlatform
+private import CHoldfastPlatform
 private import Glibc
 
 /// A listening or connected Unix domain stream socket.

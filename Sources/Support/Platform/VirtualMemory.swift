@@ -1,7 +1,7 @@
 // Unsafe: getrlimit fills a structure through a pointer that is valid for the call. madvise gets only the bounds of a
 // read-only file mapping, whose content it cannot change.
 
-private import CPlatform
+private import CHoldfastPlatform
 private import Glibc
 
 /// The virtual address space of this process.

@@ -1,4 +1,4 @@
-private import CZstd
+private import CHoldfastZstd
 
 /// The HTTP content coding `zstd` (RFC 8878, section 7.2).
 ///

@@ -1,5 +1,5 @@
-private import CZstd
-private import Platform
+private import CHoldfastZstd
+private import HoldfastPlatform
 
 /// An error for bytes that are not a zstd frame, or not the expected one.
 package struct ZstdError: Error, Sendable, Hashable, CustomStringConvertible {

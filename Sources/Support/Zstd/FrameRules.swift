@@ -1,4 +1,4 @@
-private import CZstd
+private import CHoldfastZstd
 
 extension FrameCodec {
     /// Describes a feature of a frame that ``compress(_:level:dictionary:)`` never uses; nil for a normal frame.

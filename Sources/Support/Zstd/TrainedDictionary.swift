@@ -1,5 +1,5 @@
-private import CZstd
-private import Platform
+private import CHoldfastZstd
+private import HoldfastPlatform
 
 /// A trained dictionary for compression and decompression.
 ///

@@ -1,5 +1,5 @@
 public import Holdfast
-private import Platform
+private import HoldfastPlatform
 
 /// A clock for tests and scenarios, which stands still until the test moves it.
 ///

@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 
 /// A new directory for a test, which is removed with its contents when the last reference to it is released.
 public final class TemporaryDirectory: Sendable {

@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 
 /// Recognises the forms of a backup that are a single file, whereas `restore` takes a directory.
 package enum BackupFile {

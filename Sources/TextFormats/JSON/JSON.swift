@@ -1,4 +1,4 @@
-internal import Bytes
+internal import HoldfastBytes
 
 /// A JSON value whose fields keep their order, so that equal values are always printed the same way.
 package enum JSON: Sendable, Equatable {

@@ -1,4 +1,4 @@
-internal import Bytes
+internal import HoldfastBytes
 
 /// Reads the tokens of JSON, as defined in RFC 8259, directly from the bytes.
 struct JSONScanner: ~Escapable {

@@ -1,4 +1,4 @@
-internal import Bytes
+internal import HoldfastBytes
 
 // Serialisation of numbers and bytes. Each function reserves capacity once, for the longest possible text, because a
 // capacity check for each byte would dominate the time to print a queue.

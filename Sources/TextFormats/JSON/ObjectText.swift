@@ -1,4 +1,4 @@
-internal import Bytes
+internal import HoldfastBytes
 
 /// A builder that receives the fields of an object in order.
 protocol ObjectFields {

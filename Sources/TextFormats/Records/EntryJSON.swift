@@ -1,4 +1,4 @@
-internal import Bytes
+internal import HoldfastBytes
 package import RegionFailover
 package import ReplayFormat
 

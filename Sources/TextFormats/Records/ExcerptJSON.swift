@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 internal import ReplayFormat
 package import ReplayStore
 

@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 
 /// A setting whose value is the path of a file, and how messages refer to that file.
 ///

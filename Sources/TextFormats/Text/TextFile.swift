@@ -1,4 +1,4 @@
-package import Platform
+package import HoldfastPlatform
 
 /// A small hand-edited text file, such as a file of headers, tokens or certificates.
 ///

@@ -9,12 +9,6 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 CACHE = ROOT / ".build-upgrade"
-# RaftApply and its dependencies. Those from ServiceLifecycle on exist only in a build with the default traits.
-MODULES = """
-RaftApply Holdfast StoreTools ReplayStore ReplayFormat RegionFailover TextFormats Journal Pages LMDB Zstd Bytes Platform
-CXXHash Logging Metrics CoreMetrics ServiceLifecycle UnixSignals ConcurrencyHelpers AsyncAlgorithms DequeModule
-OrderedCollections ContainersPreview InternalCollectionsUtilities
-"""
 
 
 def build(commit: str | None) -> Path:
@@ -58,9 +52,14 @@ def link(folder: str, built: Path, program: Path, *flags: str) -> Path:
     if not (built / "Modules/RaftApply.swiftmodule").exists():
         raise SystemExit(f"'{built}' has no build of RaftApply. Name a directory such as .build-tests/release.")
     command = ["swiftc", "-swift-version", "6", "-wmo", "-module-name", folder, "-I", str(built / "Modules"), *flags]
-    for module_map in [*ROOT.glob("Sources/Support/C*/**/module.modulemap"), *built.glob("CXXHash.build/*.modulemap")]:
-        command += ["-Xcc", f"-fmodule-map-file={module_map}"]
+    # The names of the modules differ between releases, so they come from SwiftPM's description of the build.
+    description = json.loads((built / "description.json").read_text())
+    (compilation,) = (each for each in description["swiftCommands"].values() if each["moduleName"] == "RaftApply")
+    for flag in compilation["otherArguments"]:
+        if flag.startswith("-fmodule-map-file="):
+            command += ["-Xcc", flag]
     command += map(str, sorted((HERE / folder).glob("*.swift")))
-    command += [str(file) for module in MODULES.split() for file in objects(built / f"{module}.build")]
+    modules = ["RaftApply", *description["targetDependencyMap"]["RaftApply"]]
+    command += [str(file) for module in modules for file in objects(built / f"{module}.build")]
     subprocess.run([*command, "-o", str(program)], check=True)
     return program

@@ -1,10 +1,10 @@
-import Bytes
+import HoldfastBytes
 import HoldfastTesting
+import HoldfastZstd
 import RegionFailover
 import ReplayFormat
 import TestSupport
 import Testing
-import Zstd
 
 @testable import ReplayStore
 

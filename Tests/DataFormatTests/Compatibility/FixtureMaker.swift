@@ -1,9 +1,9 @@
 import Foundation
+import HoldfastStoreTools
 import HoldfastTesting
 import RaftApply
 import RegionFailover
 import ReplayFormat
-import StoreTools
 import TestSupport
 import Testing
 

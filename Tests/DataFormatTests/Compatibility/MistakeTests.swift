@@ -1,10 +1,10 @@
 import Foundation
+import HoldfastPlatform
+import HoldfastStoreTools
 import HoldfastTesting
-import Platform
 import RegionFailover
 import ReplayFormat
 import ReplayStore
-import StoreTools
 import TestSupport
 import Testing
 

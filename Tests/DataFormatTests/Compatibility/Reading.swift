@@ -2,8 +2,8 @@ import Foundation
 import Holdfast
 import TestSupport
 
+@testable import HoldfastTextFormats
 @testable import HoldfastTool
-@testable import TextFormats
 
 /// The output of the read subcommands for a store, as text that is kept with a fixture.
 ///

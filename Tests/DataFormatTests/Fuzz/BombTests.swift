@@ -1,15 +1,15 @@
-import Bytes
 import Glibc
+import HoldfastBytes
 import HoldfastTesting
+import HoldfastZstd
 import RegionFailover
 import ReplayFormat
 import TestSupport
 import Testing
-import Zstd
 
+@testable import HoldfastTextFormats
 @testable import HoldfastTool
 @testable import ReplayStore
-@testable import TextFormats
 
 /// A small zstd frame that expands to many bytes.
 private struct Bomb {

@@ -1,10 +1,10 @@
-import Bytes
 import Foundation
+import HoldfastBytes
 import HoldfastTesting
+import HoldfastZstd
 import RegionFailover
 import ReplayFormat
 import TestSupport
-import Zstd
 
 @testable import ReplayStore
 

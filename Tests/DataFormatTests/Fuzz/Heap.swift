@@ -1,7 +1,7 @@
 import Dispatch
 import Foundation
 import Glibc
-import Platform
+import HoldfastPlatform
 
 /// Measures how far the heap of this process has grown.
 ///

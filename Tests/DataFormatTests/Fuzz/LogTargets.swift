@@ -1,11 +1,11 @@
-import Bytes
 import Holdfast
+import HoldfastBytes
 import HoldfastTesting
+import HoldfastZstd
 import RaftApply
 import RegionFailover
 import ReplayFormat
 import ReplayStore
-import Zstd
 
 /// The decoders of a replicated log: the envelope, the commands, their outcomes, and a replica's rows.
 enum LogTargets {

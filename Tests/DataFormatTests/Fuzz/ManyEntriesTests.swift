@@ -1,15 +1,15 @@
-import Bytes
 import Glibc
+import HoldfastBytes
 import HoldfastTesting
+import HoldfastZstd
 import RegionFailover
 import ReplayFormat
 import TestSupport
 import Testing
-import Zstd
 
+@testable import HoldfastTextFormats
 @testable import HoldfastTool
 @testable import ReplayStore
-@testable import TextFormats
 
 @Suite("A replicated append with too many entries in small frames", .throttled) struct ManyEntriesTests {
     @Test("an append with too many entries is refused for their number, before it takes much memory") func refused()

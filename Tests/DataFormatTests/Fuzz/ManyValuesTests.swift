@@ -1,15 +1,15 @@
-import Bytes
 import Glibc
+import HoldfastBytes
 import HoldfastTesting
+import HoldfastZstd
 import RegionFailover
 import ReplayFormat
 import TestSupport
 import Testing
-import Zstd
 
+@testable import HoldfastTextFormats
 @testable import HoldfastTool
 @testable import ReplayStore
-@testable import TextFormats
 
 @Suite("A line of many small values", .throttled) struct ManyValuesTests {
     /// The beginning of a line and its repeated part: values of two or a few bytes, or names that all differ.

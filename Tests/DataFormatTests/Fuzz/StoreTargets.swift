@@ -1,17 +1,17 @@
 import ArgumentParser
-import Bytes
 import Foundation
 import Glibc
 import Holdfast
+import HoldfastBytes
+import HoldfastPages
+import HoldfastPlatform
+import HoldfastStoreTools
 import HoldfastTesting
-import Pages
-import Platform
+import HoldfastZstd
 import RegionFailover
 import ReplayFormat
 import ReplayStore
-import StoreTools
 import TestSupport
-import Zstd
 
 @testable import HoldfastTool
 

@@ -1,18 +1,18 @@
 import ArgumentParser
-import Bytes
 import Dispatch
 import Foundation
 import Glibc
 import Holdfast
+import HoldfastBytes
+import HoldfastPlatform
+import HoldfastStoreTools
 import HoldfastTesting
-import Platform
 import ReplayFormat
 import ReplayStore
-import StoreTools
 import TestSupport
 
+@testable import HoldfastTextFormats
 @testable import HoldfastTool
-@testable import TextFormats
 
 /// The decoders of text: JSON, the lines of `append`, scenarios, and dumps.
 enum TextTargets {

@@ -1,8 +1,8 @@
-import Bytes
 import Glibc
+import HoldfastBytes
+import HoldfastJournal
+import HoldfastPlatform
 import HoldfastTesting
-import Journal
-import Platform
 import TestSupport
 import Testing
 

@@ -1,8 +1,8 @@
-import Bytes
 import Foundation
+import HoldfastBytes
+import HoldfastJournal
+import HoldfastPlatform
 import HoldfastTesting
-import Journal
-import Platform
 import TestSupport
 import Testing
 

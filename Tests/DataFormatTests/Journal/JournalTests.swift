@@ -1,7 +1,7 @@
 import Foundation
+import HoldfastJournal
+import HoldfastPlatform
 import HoldfastTesting
-import Journal
-import Platform
 import TestSupport
 import Testing
 

@@ -1,6 +1,6 @@
+import HoldfastJournal
+import HoldfastPlatform
 import HoldfastTesting
-import Journal
-import Platform
 import TestSupport
 import Testing
 

@@ -1,8 +1,8 @@
-import Bytes
 import Glibc
+import HoldfastBytes
+import HoldfastJournal
+import HoldfastPlatform
 import HoldfastTesting
-import Journal
-import Platform
 
 /// A disk whose power fails at a given call: this call and all later ones throw, unless the disk comes back.
 ///

@@ -2,7 +2,7 @@
 import Foundation
 import Glibc
 @testable import HoldfastNode
-@testable import ServerAPI
+@testable import HoldfastServerAPI
 import HoldfastTesting
 import TestSupport
 import Testing

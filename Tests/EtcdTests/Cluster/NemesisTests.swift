@@ -1,10 +1,10 @@
 #if Etcd
 import FoundationEssentials
-import TestSupport
+import HoldfastPlatform
 import HoldfastTesting
-import Platform
 import RegionFailover
 import ReplayFormat
+import TestSupport
 import Testing
 
 @Suite("Replicas as processes, on a real etcd", .serialized, .withServers, .integration(needs: "etcd"))

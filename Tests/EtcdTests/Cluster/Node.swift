@@ -1,7 +1,7 @@
 #if Etcd
 import Foundation
 import Glibc
-import Platform
+import HoldfastPlatform
 import TestSupport
 
 /// One `holdfast-node` process, which can be ended and started again.

@@ -2,10 +2,10 @@
 import FoundationEssentials
 import Glibc
 @testable import HoldfastNode
+import HoldfastPlatform
+import HoldfastServerAPI
 import HoldfastTesting
-import Platform
 import RegionFailover
-import ServerAPI
 import TestSupport
 import Testing
 

@@ -1,8 +1,8 @@
 #if Etcd
 import Foundation
 import Glibc
+import HoldfastPlatform
 import HoldfastTesting
-import Platform
 import TestSupport
 import Testing
 

@@ -1,7 +1,7 @@
 #if Etcd
 import Foundation
 import Glibc
-import Platform
+import HoldfastPlatform
 import TestSupport
 import Testing
 

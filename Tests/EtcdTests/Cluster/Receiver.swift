@@ -1,9 +1,9 @@
 #if Etcd
-import TestSupport
 import FoundationEssentials
 @testable import HoldfastNode
-import ServerAPI
-import Platform
+import HoldfastPlatform
+import HoldfastServerAPI
+import TestSupport
 
 /// The HTTP receiver of a region, which refuses batches with the key `bad` until ``relent()`` is called.
 final class Receiver: Sendable {

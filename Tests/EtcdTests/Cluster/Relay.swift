@@ -1,7 +1,7 @@
 #if Etcd
+import HoldfastPlatform
 import NIOCore
 import NIOPosix
-import Platform
 
 /// Forwards loopback connections until it is cut; then all data, and new connections, wait until it heals.
 final class Relay: Sendable {

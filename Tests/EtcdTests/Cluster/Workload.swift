@@ -1,7 +1,7 @@
 #if Etcd
 import FoundationEssentials
+import HoldfastPlatform
 import HoldfastTesting
-import Platform
 import RegionFailover
 import ReplayFormat
 import ReplayStore

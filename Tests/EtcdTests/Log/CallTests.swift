@@ -1,10 +1,10 @@
 #if Etcd
 @testable import EtcdLog
-import EtcdProtocol
-import TestSupport
+import HoldfastEtcdProtocol
 import HoldfastTesting
 import NIOCore
 import NIOEmbedded
+import TestSupport
 import Testing
 
 @Suite("Calls to a member of etcd", .timeout(minutes: 5), .withServers, .integration(needs: "etcd"))

@@ -1,11 +1,11 @@
 #if Etcd
 import EtcdLog
 import Holdfast
+import HoldfastPlatform
 import HoldfastTesting
 import RaftApply
 import RegionFailover
 import ReplayStore
-import Platform
 import TestSupport
 import Testing
 

@@ -1,10 +1,10 @@
 #if Etcd
 import EtcdLog
-import TestSupport
+import HoldfastPlatform
 import HoldfastTesting
 import RaftApply
 import ReplayStore
-import Platform
+import TestSupport
 import Testing
 
 extension EtcdCluster {

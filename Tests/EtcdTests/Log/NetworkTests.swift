@@ -1,10 +1,10 @@
 #if Etcd
 import EtcdLog
-import TestSupport
 import Glibc
-import Platform
+import HoldfastPlatform
 import RaftApply
 import ReplayStore
+import TestSupport
 import Testing
 
 extension EtcdCluster {

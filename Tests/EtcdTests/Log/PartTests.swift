@@ -1,10 +1,10 @@
 #if Etcd
 @testable import EtcdLog
-import TestSupport
 import GRPCCore
-import Platform
+import HoldfastPlatform
 import RaftApply
 import ReplayStore
+import TestSupport
 import Testing
 
 @Suite("The parts of a log on etcd", .timeout(minutes: 1), .throttled)

@@ -1,10 +1,10 @@
 #if Etcd
 @testable import EtcdLog
-import EtcdProtocol
-import TestSupport
+import HoldfastEtcdProtocol
 import HoldfastTesting
 import RaftApply
 import ReplayStore
+import TestSupport
 import Testing
 
 @Suite("A trimmed log", .timeout(minutes: 10), .withServers, .integration(needs: "etcd"))

@@ -1,7 +1,7 @@
 import Holdfast
+import HoldfastStoreTools
 import HoldfastTesting
 import ReplayStore
-import StoreTools
 import TestSupport
 import Testing
 

@@ -1,8 +1,8 @@
 import Foundation
 import Glibc
+import HoldfastPlatform
+import HoldfastStoreTools
 import HoldfastTesting
-import Platform
-import StoreTools
 import Synchronization
 import TestSupport
 import Testing

@@ -1,9 +1,9 @@
 import Foundation
+import HoldfastPlatform
 import HoldfastTesting
-import Platform
+import HoldfastTextFormats
 import TestSupport
 import Testing
-import TextFormats
 
 @testable import Holdfast
 

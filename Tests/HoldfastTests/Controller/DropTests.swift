@@ -1,9 +1,9 @@
 import Dispatch
 import Holdfast
+import HoldfastStoreTools
 import HoldfastTesting
 import ReplayFormat
 import ReplayStore
-import StoreTools
 import TestSupport
 import Testing
 

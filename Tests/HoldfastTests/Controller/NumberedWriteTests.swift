@@ -1,7 +1,7 @@
 import Foundation
+import HoldfastStoreTools
 import HoldfastTesting
 import Logging
-import StoreTools
 import TestSupport
 import Testing
 

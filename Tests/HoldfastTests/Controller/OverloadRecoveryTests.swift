@@ -1,6 +1,6 @@
 import Dispatch
+import HoldfastPlatform
 import HoldfastTesting
-import Platform
 import TestSupport
 import Testing
 

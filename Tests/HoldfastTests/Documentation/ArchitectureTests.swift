@@ -39,7 +39,7 @@ import Testing
         let rows = article[start.upperBound...].split(separator: "\n", omittingEmptySubsequences: false)
             .prefix { $0.hasPrefix("|") }
         let layers = rows.map { row in
-            (row.split(separator: "|").first ?? "").matches(of: /`(\w+)`/).map { String($0.output.1) }
+            (row.split(separator: "|").first ?? "").matches(of: /`(\w+)`/).map { Self.unprefixed($0.output.1) }
         }
         // The modules of C libraries have no Swift files.
         let sources = files.keys.filter { $0.hasPrefix("Sources/") && $0.hasSuffix(".swift") }
@@ -48,7 +48,7 @@ import Testing
             let own = try #require(layers.firstIndex { $0.contains(Self.module(path)) }, "\(path)")
             let text = try String(contentsOf: Tool.source(path), encoding: .utf8)
             for match in text.matches(of: /(?m)^(?:[@\w]+ )*import (\w+)/) {
-                let layer = layers.firstIndex { $0.contains(String(match.output.1)) }
+                let layer = layers.firstIndex { $0.contains(Self.unprefixed(match.output.1)) }
                 #expect(layer ?? 0 <= own, "\(path) imports \(match.output.1)")
             }
         }
@@ -56,8 +56,11 @@ import Testing
 
     /// The module of a source file: the folder in `Sources`, or the one below it if that folder groups modules.
     private static func module(_ path: String) -> String {
-        let folders = path.split(separator: "/").map(String.init)
-        return ["HTTP", "Replication", "Server", "Storage", "Support", "Testing"].contains(folders[1])
-            ? folders[2] : folders[1]
+        let folders = path.split(separator: "/")
+        let isGroup = ["HTTP", "Replication", "Server", "Storage", "Support", "Testing"].contains(folders[1])
+        return unprefixed(folders[isGroup ? 2 : 1])
     }
+
+    /// The folders of internal modules lack the prefix, so all names are compared without it.
+    private static func unprefixed(_ name: Substring) -> String { String(name.trimmingPrefix("Holdfast")) }
 }

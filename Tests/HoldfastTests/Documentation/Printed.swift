@@ -1,4 +1,4 @@
-import Platform
+import HoldfastPlatform
 
 /// What an example prints, in place of standard output.
 final class Printed: Sendable {

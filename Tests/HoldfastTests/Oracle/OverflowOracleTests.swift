@@ -1,8 +1,8 @@
+import HoldfastStoreTools
 import HoldfastTesting
 import Metrics
 import MetricsTestKit
 import ReplayFormat
-import StoreTools
 import TestSupport
 import Testing
 

@@ -1,9 +1,9 @@
+import HoldfastPlatform
 import HoldfastTesting
-import Platform
+import HoldfastTextFormats
+import HoldfastZstd
 import TestSupport
 import Testing
-import TextFormats
-import Zstd
 
 @testable import Holdfast
 

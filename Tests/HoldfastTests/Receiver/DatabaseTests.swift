@@ -1,7 +1,7 @@
 import Foundation
 import Holdfast
+import HoldfastPlatform
 import HoldfastTesting
-import Platform
 import TestSupport
 import Testing
 

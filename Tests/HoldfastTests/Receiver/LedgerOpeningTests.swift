@@ -1,9 +1,9 @@
 import Foundation
 import Glibc
 import Holdfast
+import HoldfastPages
+import HoldfastPlatform
 import HoldfastTesting
-import Pages
-import Platform
 import ReplayFormat
 import TestSupport
 import Testing

@@ -1,5 +1,5 @@
-import Bytes
 import Dispatch
+import HoldfastBytes
 import TestSupport
 import Testing
 

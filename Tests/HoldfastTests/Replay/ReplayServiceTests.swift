@@ -1,8 +1,8 @@
 import Holdfast
+import HoldfastPlatform
+import HoldfastStoreTools
 import HoldfastTesting
-import Platform
 import ReplayStore
-import StoreTools
 import Synchronization
 import TestSupport
 import Testing

@@ -1,8 +1,8 @@
 import Holdfast
+import HoldfastStoreTools
 import HoldfastTesting
 import ReplayFormat
 import ReplayStore
-import StoreTools
 import TestSupport
 import Testing
 

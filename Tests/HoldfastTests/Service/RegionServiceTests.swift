@@ -1,7 +1,7 @@
 import Holdfast
+import HoldfastPlatform
 import HoldfastTesting
 import Logging
-import Platform
 import ServiceLifecycle
 import TestSupport
 import Testing

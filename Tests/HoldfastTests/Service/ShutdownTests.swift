@@ -1,9 +1,9 @@
 import Foundation
 import Glibc
 import Holdfast
+import HoldfastPlatform
 import HoldfastTesting
 import Logging
-import Platform
 import ServiceLifecycle
 import TestSupport
 import Testing

@@ -1,5 +1,5 @@
+import HoldfastLMDB
 import HoldfastTesting
-import LMDB
 import TestSupport
 import Testing
 

@@ -1,9 +1,9 @@
 import Foundation
 import Glibc
+import HoldfastPages
+import HoldfastPlatform
+import HoldfastStoreTools
 import HoldfastTesting
-import Pages
-import Platform
-import StoreTools
 import TestSupport
 import Testing
 

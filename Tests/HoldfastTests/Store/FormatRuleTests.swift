@@ -1,13 +1,13 @@
-import Bytes
 import Foundation
+import HoldfastBytes
+import HoldfastLMDB
+import HoldfastStoreTools
 import HoldfastTesting
-import LMDB
+import HoldfastZstd
 import ReplayFormat
 import ReplayStore
-import StoreTools
 import TestSupport
 import Testing
-import Zstd
 
 @testable import Holdfast
 

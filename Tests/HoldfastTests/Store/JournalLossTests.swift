@@ -1,6 +1,6 @@
 import Foundation
+import HoldfastStoreTools
 import HoldfastTesting
-import StoreTools
 import TestSupport
 import Testing
 

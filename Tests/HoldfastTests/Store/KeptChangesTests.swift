@@ -1,9 +1,9 @@
 import Holdfast
+import HoldfastStoreTools
 import HoldfastTesting
 import RegionFailover
 import ReplayFormat
 import ReplayStore
-import StoreTools
 import TestSupport
 import Testing
 

@@ -1,4 +1,4 @@
-import Platform
+import HoldfastPlatform
 import Synchronization
 import TestSupport
 import Testing

@@ -1,5 +1,5 @@
-import Bytes
 import Foundation
+import HoldfastBytes
 import HoldfastTesting
 import ReplayFormat
 import TestSupport

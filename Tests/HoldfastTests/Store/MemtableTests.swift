@@ -1,6 +1,6 @@
-import Bytes
+import HoldfastBytes
+import HoldfastLMDB
 import HoldfastTesting
-import LMDB
 import ReplayFormat
 import TestSupport
 import Testing

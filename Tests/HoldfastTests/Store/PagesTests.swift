@@ -1,16 +1,16 @@
 import Foundation
 import Glibc
 import Holdfast
+import HoldfastLMDB
+import HoldfastPlatform
+import HoldfastStoreTools
 import HoldfastTesting
-import LMDB
-import Platform
 import ReplayFormat
 import ReplayStore
-import StoreTools
 import TestSupport
 import Testing
 
-@testable import Pages
+@testable import HoldfastPages
 
 @Suite("The pages of a data file", .throttled) struct PagesTests {
     private func file(_ deployment: Deployment) throws -> PageFile {

@@ -1,15 +1,15 @@
-import Bytes
 import Foundation
 import Glibc
 import Holdfast
+import HoldfastBytes
+import HoldfastPages
+import HoldfastPlatform
 import HoldfastTesting
-import Pages
-import Platform
+import HoldfastZstd
 import ReplayFormat
 import ReplayStore
 import TestSupport
 import Testing
-import Zstd
 
 /// The data file of a store after each of several consecutive commits, and a store that contains one of them.
 private struct Commits {

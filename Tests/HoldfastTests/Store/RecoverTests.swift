@@ -1,11 +1,11 @@
 import Foundation
 import Glibc
+import HoldfastPages
+import HoldfastPlatform
+import HoldfastStoreTools
 import HoldfastTesting
-import Pages
-import Platform
 import ReplayFormat
 import ReplayStore
-import StoreTools
 import TestSupport
 import Testing
 

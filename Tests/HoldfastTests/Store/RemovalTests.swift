@@ -1,8 +1,8 @@
+import HoldfastPlatform
+import HoldfastStoreTools
 import HoldfastTesting
-import Platform
 import RegionFailover
 import ReplayFormat
-import StoreTools
 import TestSupport
 import Testing
 

@@ -1,12 +1,12 @@
 import Foundation
 import Glibc
 import Holdfast
+import HoldfastPages
+import HoldfastPlatform
+import HoldfastStoreTools
 import HoldfastTesting
-import Pages
-import Platform
 import ReplayFormat
 import ReplayStore
-import StoreTools
 import TestSupport
 import Testing
 

@@ -1,10 +1,10 @@
-import Bytes
 import Foundation
 import Glibc
+import HoldfastBytes
+import HoldfastPlatform
+import HoldfastStoreTools
 import HoldfastTesting
-import Platform
 import ReplayFormat
-import StoreTools
 import TestSupport
 import Testing
 

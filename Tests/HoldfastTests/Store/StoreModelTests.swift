@@ -1,5 +1,5 @@
+import HoldfastStoreTools
 import HoldfastTesting
-import StoreTools
 import TestSupport
 import Testing
 

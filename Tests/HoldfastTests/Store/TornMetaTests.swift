@@ -1,7 +1,7 @@
 import Foundation
 import Holdfast
+import HoldfastPages
 import HoldfastTesting
-import Pages
 import TestSupport
 import Testing
 

@@ -1,12 +1,12 @@
-import Bytes
 import Foundation
 import Glibc
 import Holdfast
+import HoldfastBytes
+import HoldfastPages
+import HoldfastPlatform
+import HoldfastStoreTools
 import HoldfastTesting
-import Pages
-import Platform
 import ReplayStore
-import StoreTools
 import TestSupport
 import Testing
 

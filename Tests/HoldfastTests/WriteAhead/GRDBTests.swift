@@ -3,8 +3,8 @@ import Dispatch
 import GRDB
 import Holdfast
 import HoldfastGRDB
+import HoldfastPlatform
 import HoldfastTesting
-import Platform
 import TestSupport
 import Testing
 

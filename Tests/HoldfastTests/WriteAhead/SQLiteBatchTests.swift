@@ -2,8 +2,8 @@
 import GRDB
 import GRDBSQLite
 import HoldfastGRDB
+import HoldfastPlatform
 import HoldfastTesting
-import Platform
 import TestSupport
 import Testing
 

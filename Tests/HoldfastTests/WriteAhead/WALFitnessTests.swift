@@ -1,6 +1,6 @@
 import Foundation
+import HoldfastPlatform
 import HoldfastTesting
-import Platform
 import TestSupport
 import Testing
 

@@ -1,8 +1,8 @@
 import Foundation
 import Holdfast
+import HoldfastPlatform
+import HoldfastStoreTools
 import HoldfastTesting
-import Platform
-import StoreTools
 import TestSupport
 import Testing
 

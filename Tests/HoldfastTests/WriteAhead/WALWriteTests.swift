@@ -1,5 +1,5 @@
+import HoldfastPlatform
 import HoldfastTesting
-import Platform
 import TestSupport
 import Testing
 

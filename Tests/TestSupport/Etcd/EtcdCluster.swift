@@ -1,7 +1,7 @@
 private import Foundation
 private import Glibc
+private import HoldfastPlatform
 public import HoldfastTesting
-private import Platform
 
 /// A real etcd cluster for one test: processes on loopback, with their data in a temporary directory.
 ///

@@ -1,7 +1,7 @@
 private import Foundation
 private import Glibc
+private import HoldfastPlatform
 internal import HoldfastTesting
-private import Platform
 
 /// One etcd process, which can be ended and started again.
 final class EtcdMember: Sendable {

@@ -1,6 +1,6 @@
 private import Foundation
+private import HoldfastPlatform
 internal import HoldfastTesting
-private import Platform
 
 /// A proxy in front of an etcd cluster, in a process of its own that ends when the last reference is released.
 public final class EtcdProxy: Sendable {

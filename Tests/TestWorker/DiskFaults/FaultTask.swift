@@ -1,8 +1,8 @@
 import Glibc
 import Holdfast
+import HoldfastStoreTools
 import HoldfastTesting
 import ReplayStore
-import StoreTools
 
 /// Runs the same workload again and again, with the fault at the first call that changes a file, at the second, and so
 /// on.

@@ -1,8 +1,8 @@
 import Holdfast
+import HoldfastPlatform
+import HoldfastStoreTools
 import HoldfastTesting
-import Platform
 import ReplayStore
-import StoreTools
 import TestSupport
 
 /// Fills a disk by another program's file while a store's newest writes are only in its journal.

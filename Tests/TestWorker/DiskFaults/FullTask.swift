@@ -1,9 +1,9 @@
 import Glibc
 import Holdfast
+import HoldfastPlatform
+import HoldfastStoreTools
 import HoldfastTesting
-import Platform
 import ReplayStore
-import StoreTools
 import TestSupport
 
 /// Fills a disk by appends, and then acknowledges; before each acknowledgement the disk must refuse an append.

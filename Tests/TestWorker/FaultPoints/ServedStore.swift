@@ -1,7 +1,7 @@
 import Glibc
 import Holdfast
+import HoldfastPlatform
 import HoldfastTesting
-import Platform
 import ReplayStore
 
 /// A store that a service has open.

@@ -1,8 +1,8 @@
 import Foundation
 import Holdfast
+import HoldfastPlatform
 import HoldfastTesting
-import Platform
-import TextFormats
+import HoldfastTextFormats
 
 /// A service in three regions that are 100 ms apart; `rounds.py` runs it.
 ///

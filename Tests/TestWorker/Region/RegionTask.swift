@@ -1,7 +1,7 @@
 import Glibc
 import Holdfast
+import HoldfastPlatform
 import HoldfastTesting
-import Platform
 import TestSupport
 
 /// `region STORE DATABASE OTHER_DATABASE STEP REQUEST...` accepts requests in one region.

@@ -1,5 +1,5 @@
 import Holdfast
-import Platform
+import HoldfastPlatform
 import RaftApply
 
 /// The plug of a cluster with one member, which serves the control socket until the standard input ends.

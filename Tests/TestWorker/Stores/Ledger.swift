@@ -1,8 +1,8 @@
 import Foundation
 import Glibc
 import Holdfast
+import HoldfastLMDB
 import HoldfastTesting
-import LMDB
 import ReplayStore
 import TestSupport
 

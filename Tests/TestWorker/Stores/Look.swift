@@ -1,8 +1,8 @@
-import Bytes
 import Foundation
 import Holdfast
+import HoldfastBytes
+import HoldfastStoreTools
 import ReplayStore
-import StoreTools
 import TestSupport
 
 /// Prints a line for each store: its digest and the result of its check, or the code of the error.

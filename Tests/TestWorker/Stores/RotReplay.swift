@@ -1,8 +1,8 @@
 import Foundation
 import Holdfast
+import HoldfastStoreTools
 import HoldfastTesting
 import ReplayStore
-import StoreTools
 import TestSupport
 
 /// Opens each store as its service would, delivers its entries, appends to each region, and prints each result on a

@@ -1,10 +1,10 @@
-import Bytes
 import Foundation
 import Holdfast
+import HoldfastBytes
+import HoldfastStoreTools
 import HoldfastTesting
 import ReplayFormat
 import ReplayStore
-import StoreTools
 import TestSupport
 
 /// Makes stores with every kind of table, flips single bits of LMDB's structures in images of them, and reads and

@@ -2,9 +2,9 @@
 import ArgumentParser
 import Foundation
 import HTTPTransport
+import HoldfastTextFormats
+import HoldfastToolOptions
 import NIOCore
-import TextFormats
-import ToolOptions
 
 /// The options that authenticate and limit the clients of the HTTP API.
 struct ClientOptions: ParsableArguments {

@@ -1,8 +1,8 @@
 #if Server
 import HTTPTransport
+import HoldfastPlatform
+import HoldfastTextFormats
 import NIOSSL
-import Platform
-import TextFormats
 
 /// The periods in which the certificates of one file are valid, in seconds since 1970.
 ///

@@ -1,11 +1,11 @@
 #if Server
 import ArgumentParser
 import HTTPTransport
+import HoldfastPlatform
+import HoldfastServerAPI
+import HoldfastTextFormats
 import Logging
 import NIOSSL
-import Platform
-import TextFormats
-import ServerAPI
 
 /// The certificate and token files of the HTTP API, for both its server and its clients.
 struct CredentialOptions: ParsableArguments {

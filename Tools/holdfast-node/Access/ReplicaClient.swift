@@ -1,11 +1,11 @@
 #if Server
 import Foundation
+import HoldfastPlatform
+import HoldfastServerAPI
 import NIOCore
 import NIOHTTP1
 import NIOPosix
 import NIOSSL
-import Platform
-import ServerAPI
 
 /// An HTTP client for `GET` requests to other nodes and to etcd.
 struct ReplicaClient: Sendable {

@@ -1,10 +1,10 @@
 #if Server
 import HTTPTransport
+import HoldfastPlatform
+import HoldfastTextFormats
 import NIOCore
 import NIOEmbedded
 import NIOSSL
-import Platform
-import TextFormats
 
 /// A snapshot of the contents of the HTTP API's certificate and key files.
 struct TLSFiles: Sendable, Equatable {

@@ -2,9 +2,9 @@
 import ArgumentParser
 import Foundation
 import Holdfast
-import Platform
-import ServerAPI
-import TextFormats
+import HoldfastPlatform
+import HoldfastServerAPI
+import HoldfastTextFormats
 
 /// The `check-config` subcommand, which reads a configuration file as a starting node would.
 struct CheckConfig: ParsableCommand {

@@ -1,10 +1,10 @@
 #if Server
 import Dispatch
 import Holdfast
+import HoldfastPlatform
+import HoldfastServerAPI
+import HoldfastTextFormats
 import Logging
-import Platform
-import ServerAPI
-import TextFormats
 
 /// The file of `--config`, whose valid changes apply while the node runs.
 final class ConfigurationFile: Sendable {

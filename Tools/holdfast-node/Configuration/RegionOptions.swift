@@ -2,8 +2,8 @@
 import ArgumentParser
 import HTTPTransport
 import Holdfast
-import ServerAPI
-import TextFormats
+import HoldfastServerAPI
+import HoldfastTextFormats
 
 /// The options that say how the node reaches the regions.
 struct RegionOptions: ParsableArguments {

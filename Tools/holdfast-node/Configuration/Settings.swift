@@ -1,7 +1,7 @@
 #if Server
 import Holdfast
-import ServerAPI
-import TextFormats
+import HoldfastServerAPI
+import HoldfastTextFormats
 
 /// The receivers and the first deployment, from the command line and the configuration file.
 struct Settings: Sendable {

@@ -1,5 +1,5 @@
 #if Server
-import TextFormats
+import HoldfastTextFormats
 
 /// Names the likely cause of a TOML syntax error.
 ///

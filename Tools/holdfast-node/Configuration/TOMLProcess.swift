@@ -1,8 +1,8 @@
 #if Server
 import Foundation
-import Platform
+import HoldfastPlatform
+import HoldfastTextFormats
 import TOMLKit
-import TextFormats
 
 /// Parses TOML in a short-lived child process, which runs this same program.
 ///

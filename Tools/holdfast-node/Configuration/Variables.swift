@@ -1,7 +1,7 @@
 #if Server
-import Platform
-import ServerAPI
-import TextFormats
+import HoldfastPlatform
+import HoldfastServerAPI
+import HoldfastTextFormats
 
 /// Expands the environment variables in a table of the configuration file, and remembers which ones it has used.
 struct Variables {

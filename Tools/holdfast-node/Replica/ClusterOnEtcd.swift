@@ -2,9 +2,9 @@
 import EtcdLog
 import Foundation
 import Holdfast
+import HoldfastServerAPI
+import HoldfastTextFormats
 import RaftApply
-import ServerAPI
-import TextFormats
 
 /// Gives the node's API access to the rest of its cluster: the replicated log in etcd, and the other replicas.
 struct ClusterOnEtcd: Cluster {

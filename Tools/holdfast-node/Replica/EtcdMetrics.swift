@@ -2,11 +2,11 @@
 import EtcdLog
 import Foundation
 import HTTPTransport
+import HoldfastPlatform
+import HoldfastServerAPI
+import HoldfastTextFormats
 import NIOCore
 import NIOSSL
-import Platform
-import ServerAPI
-import TextFormats
 
 /// Follows the size, the quota and the duration of the syncs of each etcd member, which come from its `/metrics`.
 ///

@@ -1,6 +1,6 @@
 #if Server
 import ArgumentParser
-import ToolOptions
+import HoldfastToolOptions
 
 /// The command-line options that locate a replicated log in etcd, and make the node a replica.
 struct EtcdOptions: ParsableArguments {

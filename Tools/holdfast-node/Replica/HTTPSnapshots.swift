@@ -1,9 +1,9 @@
 #if Etcd
 import Foundation
-import Holdfast
 import HTTPTransport
+import Holdfast
+import HoldfastPlatform
 import NIOCore
-import Platform
 import RaftApply
 
 /// Transfers snapshots between members over their HTTP APIs.

@@ -1,9 +1,9 @@
 #if Etcd
 import EtcdLog
 import Holdfast
+import HoldfastServerAPI
 import Logging
 import RaftApply
-import ServerAPI
 
 /// Ensures that only one process uses a replica's name.
 ///

@@ -3,14 +3,14 @@ import ArgumentParser
 import EtcdLog
 import Foundation
 import Holdfast
+import HoldfastPlatform
+import HoldfastServerAPI
+import HoldfastTextFormats
+import HoldfastToolOptions
 import Logging
 import NIOCore
 import NIOPosix
-import Platform
 import RaftApply
-import ServerAPI
-import TextFormats
-import ToolOptions
 
 extension NodeProcess {
     /// Runs a replica until the task is cancelled.

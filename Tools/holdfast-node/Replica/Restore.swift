@@ -2,11 +2,11 @@
 import ArgumentParser
 import Foundation
 import Holdfast
+import HoldfastPlatform
+import HoldfastTextFormats
+import HoldfastToolOptions
 import Logging
-import Platform
 import RaftApply
-import TextFormats
-import ToolOptions
 #if Etcd
 import EtcdLog
 #endif

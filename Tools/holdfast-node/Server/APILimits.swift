@@ -1,6 +1,6 @@
 #if Server
+import HoldfastServerAPI
 import NIOCore
-import ServerAPI
 
 /// The limits of the HTTP server.
 struct APILimits: Sendable {

@@ -1,7 +1,7 @@
 #if Server
-import Platform
-import ServerAPI
-import Zstd
+import HoldfastPlatform
+import HoldfastServerAPI
+import HoldfastZstd
 
 /// Tracks the total size of the bodies of requests and responses in memory, and enforces its limit.
 ///

@@ -1,7 +1,7 @@
 #if Server
+import HoldfastServerAPI
 import NIOCore
 import NIOHTTP1
-import ServerAPI
 
 /// What a connection remembers of a request in order to respond to it.
 ///

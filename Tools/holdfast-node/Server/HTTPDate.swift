@@ -1,6 +1,6 @@
 #if Server
 import Foundation
-import Platform
+import HoldfastPlatform
 
 /// The current time as the value of the header `Date` (RFC 9110, section 5.6.7).
 enum HTTPDate {

@@ -1,8 +1,8 @@
 #if Server
 import ArgumentParser
 import HTTPTransport
+import HoldfastTextFormats
 import NIOCore
-import TextFormats
 
 /// The address on which the HTTP API listens.
 struct ListenAddress: Sendable, CustomStringConvertible {

@@ -1,9 +1,9 @@
 #if Server
+import HoldfastPlatform
+import HoldfastServerAPI
 import Logging
 import NIOCore
 import NIOPosix
-import Platform
-import ServerAPI
 
 /// The handler of a listening socket, which starts, limits and stops the connections.
 ///

@@ -1,7 +1,7 @@
 #if Server
+import HoldfastPlatform
 import NIOCore
 import NIOHTTP1
-import Platform
 
 /// SwiftNIO's decoder of requests, with two things that it lacks.
 ///

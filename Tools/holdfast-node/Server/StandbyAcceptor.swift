@@ -1,7 +1,7 @@
 #if Server
+import HoldfastPlatform
 import NIOCore
 import NIOPosix
-import Platform
 
 /// Accepts a server's connections on another event loop while a transaction blocks one of the server's own.
 ///

@@ -1,7 +1,7 @@
 import ArgumentParser
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 struct Append: AsyncParsableCommand {
     static let configuration = CommandConfiguration(

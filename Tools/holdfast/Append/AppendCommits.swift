@@ -1,6 +1,6 @@
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 /// Pipelines the commits of `append`: one batch is committed while the next one is read.
 ///

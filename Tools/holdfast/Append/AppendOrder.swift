@@ -1,5 +1,5 @@
 import Holdfast
-import TextFormats
+import HoldfastTextFormats
 
 /// Keeps `append --as-new` from putting an old write behind a newer write of its key.
 ///

@@ -1,7 +1,7 @@
 import HTTPTransport
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 /// One run of `append`: reads the input, commits it in batches, and accounts for every object on failure.
 final class AppendRun {

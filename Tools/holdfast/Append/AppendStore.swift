@@ -1,5 +1,5 @@
 import Holdfast
-import Platform
+import HoldfastPlatform
 
 /// The store that `append` writes to, which is closed while the input is idle so that a replay can deliver the writes.
 ///

@@ -1,7 +1,7 @@
 import ArgumentParser
 import Holdfast
-import Platform
-import ToolOptions
+import HoldfastPlatform
+import HoldfastToolOptions
 
 /// The `--overflow` option: what happens to an append that would exceed a queue's limit.
 enum OverflowArgument: String, CaseIterable, ExpressibleByArgument, Sendable {

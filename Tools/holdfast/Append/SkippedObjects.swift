@@ -1,6 +1,6 @@
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 /// Reports skipped lines on standard error with their reasons, and can save their text to a file.
 ///

@@ -1,5 +1,5 @@
 import Holdfast
-import TextFormats
+import HoldfastTextFormats
 
 /// Warns once when `timestampMs` seems to be in another unit.
 ///

@@ -1,7 +1,7 @@
 import Glibc
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 /// Saves input that `append` has not queued to a file, because it may be the only copy of those writes.
 ///

@@ -1,8 +1,8 @@
 import CrashOracle
 import FoundationEssentials
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 struct CrashRun {
     /// When a run stops: after a number of rounds or a duration, whichever is reached first.

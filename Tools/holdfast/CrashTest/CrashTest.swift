@@ -2,9 +2,9 @@ import ArgumentParser
 import CrashOracle
 import Glibc
 import Holdfast
-import Platform
-import TextFormats
-import ToolOptions
+import HoldfastPlatform
+import HoldfastTextFormats
+import HoldfastToolOptions
 
 struct CrashTest: AsyncParsableCommand {
     static let configuration = CommandConfiguration(

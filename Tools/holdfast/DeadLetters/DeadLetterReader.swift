@@ -1,5 +1,5 @@
 import Holdfast
-import StoreTools
+import HoldfastStoreTools
 
 extension StoreReader {
     /// The maximum number of dead letters that one transaction reads.

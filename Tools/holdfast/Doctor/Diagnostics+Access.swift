@@ -1,6 +1,6 @@
 import FoundationEssentials
 import Holdfast
-import Platform
+import HoldfastPlatform
 
 /// The path, owner, group and permission bits of one file of a store.
 private struct StoreFile {

@@ -1,5 +1,5 @@
 import Holdfast
-import TextFormats
+import HoldfastTextFormats
 
 extension Diagnostics {
     /// The problems that ``checkContents()`` finds in the stored state, and explains with the tool's own commands.

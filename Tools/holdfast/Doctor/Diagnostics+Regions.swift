@@ -1,5 +1,5 @@
 import Holdfast
-import Platform
+import HoldfastPlatform
 
 extension Diagnostics {
     /// How long to observe the queues of a store that is in use, to see whether entries leave them.

@@ -1,5 +1,5 @@
 import Holdfast
-import Platform
+import HoldfastPlatform
 
 extension Diagnostics {
     /// Advises a compaction if the data file has many free pages that the store will not return by itself.

@@ -1,8 +1,8 @@
 import Holdfast
-import LMDB
-import Platform
-import ToolOptions
-import Zstd
+import HoldfastLMDB
+import HoldfastPlatform
+import HoldfastToolOptions
+import HoldfastZstd
 
 /// Runs the checks of `holdfast doctor` on one store, and collects their results.
 struct Diagnostics {
@@ -85,7 +85,7 @@ struct Diagnostics {
             )
         }
         checkAddressSpace()
-        let libraries = "LMDB \(LMDB.Environment.version), zstd \(FrameCodec.version)"
+        let libraries = "LMDB \(HoldfastLMDB.Environment.version), zstd \(FrameCodec.version)"
         do throws(HoldfastError) {
             try DataFile.checkLibrary()
             addFinding(.ok, check: "versions", message: "holdfast \(programVersion), \(libraries).")

@@ -1,6 +1,6 @@
 import ArgumentParser
 import Holdfast
-import Platform
+import HoldfastPlatform
 
 struct Doctor: ParsableCommand {
     static let configuration = CommandConfiguration(

@@ -1,8 +1,8 @@
 import ArgumentParser
-import Bytes
 import Holdfast
-import StoreTools
-import TextFormats
+import HoldfastBytes
+import HoldfastStoreTools
+import HoldfastTextFormats
 
 struct Dump: ParsableCommand, Interruptible {
     static let configuration = CommandConfiguration(

@@ -1,4 +1,4 @@
-import TextFormats
+import HoldfastTextFormats
 
 /// Computes the digest of a dump that is being loaded, even if another JSON processor has reformatted it.
 ///

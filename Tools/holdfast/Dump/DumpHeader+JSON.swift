@@ -1,7 +1,7 @@
-import Bytes
 import Holdfast
-import StoreTools
-import TextFormats
+import HoldfastBytes
+import HoldfastStoreTools
+import HoldfastTextFormats
 
 // The header of a dump lists each queue with its anchors: the digests from which its hash chain continues after a gap.
 

@@ -1,4 +1,4 @@
-import TextFormats
+import HoldfastTextFormats
 
 /// Reads the objects of a dump, without spending much memory on an input that is something else.
 ///

@@ -1,9 +1,9 @@
 import ArgumentParser
-import Bytes
 import Holdfast
-import StoreTools
-import TextFormats
-import ToolOptions
+import HoldfastBytes
+import HoldfastStoreTools
+import HoldfastTextFormats
+import HoldfastToolOptions
 
 struct Load: ParsableCommand, Interruptible {
     static let configuration = CommandConfiguration(

@@ -1,7 +1,7 @@
-import Bytes
 import Holdfast
-import Platform
-import StoreTools
+import HoldfastBytes
+import HoldfastPlatform
+import HoldfastStoreTools
 
 /// A temporary copy of the rows of a dump, for a store with more dead letters than should be held in memory.
 ///

@@ -1,5 +1,5 @@
 import Holdfast
-import StoreTools
+import HoldfastStoreTools
 
 /// The differences between two stores, summed up by region and kind.
 struct DiffSummary {

@@ -1,6 +1,6 @@
 import ArgumentParser
 import Holdfast
-import TextFormats
+import HoldfastTextFormats
 
 /// Finds one queued entry, or throws an error that says what happened to it.
 struct EntrySearch {

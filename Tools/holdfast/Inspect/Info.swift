@@ -1,10 +1,10 @@
 import ArgumentParser
 import Holdfast
-import LMDB
-import Platform
+import HoldfastLMDB
+import HoldfastPlatform
+import HoldfastTextFormats
+import HoldfastZstd
 import RaftApply
-import TextFormats
-import Zstd
 
 struct Info: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -63,7 +63,7 @@ struct Info: ParsableCommand {
                 Field("actingPrimary", primary, as: "acting primary", primary?.rawValue ?? "unknown"),
                 Field("epoch", machine.epoch), Field("regions", state.queues.count),
                 Field("entries", state.queues.reduce(into: UInt64(0)) { $0 &+= $1.entries }),
-                Field("lmdb", LMDB.Environment.version), Field("zstd", FrameCodec.version),
+                Field("lmdb", HoldfastLMDB.Environment.version), Field("zstd", FrameCodec.version),
                 Field(json: "open", user != nil),
                 Field("openedBy", user, as: "opened by", user.map(Advice.owner) ?? "no process"),
             ] + more

@@ -1,6 +1,6 @@
 import Holdfast
-import TextFormats
-import ToolOptions
+import HoldfastTextFormats
+import HoldfastToolOptions
 
 /// The metrics that the tool adds to the library's queue metrics, about the store, its primary and its data file.
 enum ToolMetricName: String, CaseIterable {

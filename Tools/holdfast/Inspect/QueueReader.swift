@@ -1,5 +1,5 @@
 import Holdfast
-import TextFormats
+import HoldfastTextFormats
 
 /// Reads the blocks of one queue in short transactions, so that none stays open while entries are printed.
 ///

@@ -1,6 +1,6 @@
 import Holdfast
-import StoreTools
-import TextFormats
+import HoldfastStoreTools
+import HoldfastTextFormats
 
 /// Reads the selected entries of a store's queues, and collects any damage that it finds.
 ///

@@ -1,7 +1,7 @@
 import FoundationEssentials
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 /// `holdfast queues --watch`: polls a store, and prints its queues.
 struct QueueWatch {

@@ -1,6 +1,6 @@
 import ArgumentParser
 import Holdfast
-import ToolOptions
+import HoldfastToolOptions
 
 struct Queues: ParsableCommand {
     static let configuration = CommandConfiguration(

@@ -1,6 +1,6 @@
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 /// The state of all queues of a store, read in one transaction.
 struct QueuesSnapshot: Sendable {

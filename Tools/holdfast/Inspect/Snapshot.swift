@@ -1,6 +1,6 @@
 import ArgumentParser
 import Holdfast
-import TextFormats
+import HoldfastTextFormats
 
 struct Snapshot: ParsableCommand {
     static let configuration = CommandConfiguration(

@@ -1,7 +1,7 @@
 import ArgumentParser
 import Holdfast
-import StoreTools
-import TextFormats
+import HoldfastStoreTools
+import HoldfastTextFormats
 
 extension StoreCheck.Level: ExpressibleByArgument {}
 

@@ -1,7 +1,7 @@
 import ArgumentParser
 import Holdfast
-import Platform
-import StoreTools
+import HoldfastPlatform
+import HoldfastStoreTools
 
 struct Compact: ParsableCommand, Interruptible {
     static let configuration = CommandConfiguration(

@@ -1,6 +1,6 @@
 import ArgumentParser
 import Holdfast
-import StoreTools
+import HoldfastStoreTools
 
 struct Upgrade: ParsableCommand {
     static let configuration = CommandConfiguration(

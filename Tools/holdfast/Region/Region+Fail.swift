@@ -1,6 +1,6 @@
 import ArgumentParser
 import Holdfast
-import TextFormats
+import HoldfastTextFormats
 
 extension Region {
     struct Fail: AsyncParsableCommand, Interruptible {

@@ -1,8 +1,8 @@
 import ArgumentParser
 import FoundationEssentials
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 extension Region {
     struct Follow: AsyncParsableCommand {

@@ -1,6 +1,6 @@
 import ArgumentParser
 import Holdfast
-import ToolOptions
+import HoldfastToolOptions
 
 extension Region {
     struct LeaseTime: AsyncParsableCommand {

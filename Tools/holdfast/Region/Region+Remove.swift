@@ -1,7 +1,7 @@
 import ArgumentParser
-import Bytes
 import Holdfast
-import TextFormats
+import HoldfastBytes
+import HoldfastTextFormats
 
 extension Region {
     struct Remove: AsyncParsableCommand {

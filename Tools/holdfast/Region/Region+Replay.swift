@@ -1,6 +1,6 @@
 import ArgumentParser
 import Holdfast
-import ToolOptions
+import HoldfastToolOptions
 
 /// The option `--exhausted`: what happens to an entry after the last allowed attempt.
 enum ExhaustionArgument: String, CaseIterable, ExpressibleByArgument, Sendable {

@@ -1,7 +1,7 @@
 import ArgumentParser
 import Holdfast
-import TextFormats
-import ToolOptions
+import HoldfastTextFormats
+import HoldfastToolOptions
 
 extension Region {
     struct Switchover: AsyncParsableCommand, Interruptible {

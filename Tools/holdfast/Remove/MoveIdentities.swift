@@ -1,5 +1,5 @@
 import Holdfast
-import StoreTools
+import HoldfastStoreTools
 
 /// The identities under which a move queues its writes, and the receipts by which a repeated move recognises them.
 ///

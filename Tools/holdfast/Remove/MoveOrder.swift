@@ -1,5 +1,5 @@
 import Holdfast
-import StoreTools
+import HoldfastStoreTools
 
 /// Compares the entries of a move's source with the target's writes of the same keys.
 ///

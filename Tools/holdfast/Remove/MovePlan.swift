@@ -1,7 +1,7 @@
 import ArgumentParser
 import Holdfast
-import StoreTools
-import TextFormats
+import HoldfastStoreTools
+import HoldfastTextFormats
 
 /// What a move would do with each entry of its source queue, according to the present state of both queues.
 ///

@@ -1,7 +1,7 @@
 import Holdfast
-import Platform
-import StoreTools
-import TextFormats
+import HoldfastPlatform
+import HoldfastStoreTools
+import HoldfastTextFormats
 
 /// Moves the entries of one queue to another, so that a crash at any moment neither loses nor duplicates a write.
 ///

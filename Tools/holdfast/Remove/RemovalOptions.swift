@@ -1,7 +1,7 @@
 import ArgumentParser
 import Holdfast
-import StoreTools
-import TextFormats
+import HoldfastStoreTools
+import HoldfastTextFormats
 
 /// The options and the implementation that `drop` and `park` share.
 ///

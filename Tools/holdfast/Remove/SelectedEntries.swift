@@ -1,6 +1,6 @@
 import Holdfast
-import StoreTools
-import TextFormats
+import HoldfastStoreTools
+import HoldfastTextFormats
 
 /// The positions of the entries to drop or park, divided into parts that fit into one ``RemovalStep`` each.
 struct SelectedEntries {

@@ -1,6 +1,6 @@
 import ArgumentParser
 import Holdfast
-import TextFormats
+import HoldfastTextFormats
 
 struct Ack: AsyncParsableCommand {
     static let configuration = CommandConfiguration(

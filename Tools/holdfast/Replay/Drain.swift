@@ -1,8 +1,8 @@
 import ArgumentParser
 import Holdfast
-import Platform
-import StoreTools
-import TextFormats
+import HoldfastPlatform
+import HoldfastStoreTools
+import HoldfastTextFormats
 
 struct Drain: AsyncParsableCommand {
     static let configuration = CommandConfiguration(

@@ -1,6 +1,6 @@
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 /// Signal handling for `drain`, which must report the entries that have left the queue.
 ///

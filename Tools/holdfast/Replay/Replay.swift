@@ -1,9 +1,9 @@
 import ArgumentParser
 import Glibc
 import Holdfast
-import Platform
-import TextFormats
-import ToolOptions
+import HoldfastPlatform
+import HoldfastTextFormats
+import HoldfastToolOptions
 
 struct Replay: AsyncParsableCommand {
     static let configuration = CommandConfiguration(

@@ -2,8 +2,8 @@ import FoundationEssentials
 import Glibc
 import HTTPTransport
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 /// Sends batches to a region, either to a shell command that is started for each batch, or to a URL by HTTP POST.
 final class ReplayReceiver: Sendable {

@@ -1,5 +1,5 @@
 import Holdfast
-import Platform
+import HoldfastPlatform
 
 /// A running replay: the `ReplayService` that delivers the queue, and the tasks that decide when to stop it.
 final class ReplayRun: Sendable {

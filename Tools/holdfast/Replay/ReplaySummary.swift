@@ -1,6 +1,6 @@
 import Holdfast
-import StoreTools
-import TextFormats
+import HoldfastStoreTools
+import HoldfastTextFormats
 
 struct ReplaySummary: Sendable {
     /// A range of positions whose entries left the queue without being delivered, and the reason.

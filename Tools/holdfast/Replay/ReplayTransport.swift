@@ -2,8 +2,8 @@ import ArgumentParser
 import FoundationEssentials
 import HTTPTransport
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 /// The options that say how batches reach the region: `--exec` or `--post`.
 struct ReplayTransport: ParsableArguments {

@@ -1,7 +1,7 @@
 import Holdfast
+import HoldfastPlatform
+import HoldfastTextFormats
 import Logging
-import Platform
-import TextFormats
 
 /// The store as `holdfast replay` uses it: opened on demand, and closed during long waits.
 ///

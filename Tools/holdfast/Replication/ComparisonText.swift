@@ -1,5 +1,5 @@
 import Holdfast
-import TextFormats
+import HoldfastTextFormats
 
 // How the subcommands present the comparison of the databases.
 

@@ -1,7 +1,7 @@
 import ArgumentParser
 import Holdfast
-import Platform
-import ToolOptions
+import HoldfastPlatform
+import HoldfastToolOptions
 
 extension Replication {
     struct CheckSource: ParsableCommand {

@@ -1,8 +1,8 @@
 import ArgumentParser
 import Holdfast
-import Platform
-import TextFormats
-import ToolOptions
+import HoldfastPlatform
+import HoldfastTextFormats
+import HoldfastToolOptions
 
 extension Replication {
     struct Verify: AsyncParsableCommand {

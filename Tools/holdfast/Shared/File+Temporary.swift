@@ -1,5 +1,5 @@
 import Glibc
-import Platform
+import HoldfastPlatform
 
 extension File {
     /// Creates a file without a name, which disappears with the process, however that ends.

@@ -1,8 +1,8 @@
 import ArgumentParser
 import Glibc
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 /// The error with which a subcommand exits after a signal, including a report of what it has done.
 struct Interrupted: Error {

@@ -1,6 +1,6 @@
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 /// Reads the JSON objects of a file or of standard input incrementally, in chunks of up to 256 KiB.
 struct ObjectReader {

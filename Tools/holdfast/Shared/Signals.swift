@@ -1,5 +1,5 @@
 import Dispatch
-import Platform
+import HoldfastPlatform
 
 /// Receives signals, which do not end the process while this object exists.
 ///

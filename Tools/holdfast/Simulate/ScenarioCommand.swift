@@ -1,5 +1,5 @@
 import Holdfast
-import TextFormats
+import HoldfastTextFormats
 
 /// The error for a line that is not a valid command.
 ///

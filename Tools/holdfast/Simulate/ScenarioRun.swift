@@ -1,6 +1,6 @@
 import CrashOracle
 import Holdfast
-import TextFormats
+import HoldfastTextFormats
 
 /// Runs a scenario: a controller with a temporary store, and a clock that only the commands advance.
 ///

@@ -1,5 +1,5 @@
-import Bytes
 import Holdfast
+import HoldfastBytes
 
 /// Statistics over a stream of entries, computed in bounded memory.
 struct EntryStatistics {

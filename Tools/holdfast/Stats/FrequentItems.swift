@@ -1,4 +1,4 @@
-import Bytes
+import HoldfastBytes
 
 /// A number of entries, and their raw bytes.
 struct Tally: Equatable {

@@ -1,6 +1,6 @@
 import ArgumentParser
 import Holdfast
-import TextFormats
+import HoldfastTextFormats
 
 struct Stats: ParsableCommand {
     static let configuration = CommandConfiguration(

@@ -1,5 +1,5 @@
 import Holdfast
-import TextFormats
+import HoldfastTextFormats
 
 /// The output of `holdfast stats`: one list of rows, which a table shows in a section for each group.
 struct StatsReport {

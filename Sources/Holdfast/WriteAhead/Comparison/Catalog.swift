@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 
 /// The engine-specific SQL with which the comparison finds the application's tables and reads their rows.
 protocol Catalog {

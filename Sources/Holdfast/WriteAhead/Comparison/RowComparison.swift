@@ -1,9 +1,9 @@
+internal import HoldfastPlatform
+private import HoldfastTextFormats
 private import Logging
-internal import Platform
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
-private import TextFormats
 
 /// The store's side of the comparison: it paces the samples, and stores the findings.
 ///

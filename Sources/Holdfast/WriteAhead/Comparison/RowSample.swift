@@ -1,5 +1,5 @@
+internal import HoldfastTextFormats
 internal import ReplayFormat
-internal import TextFormats
 
 /// The store's request that the primary choose the next ranges of rows, and compute their checksums.
 struct RowScan: Sendable {

@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 internal import ReplayFormat
 
 // A region's side of the comparison. The lock on the position row keeps the rows at one position of the log.

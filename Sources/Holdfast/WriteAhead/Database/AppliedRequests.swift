@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 internal import ReplayFormat
 
 /// A log entry that the application's function has applied, and the result that it returned.

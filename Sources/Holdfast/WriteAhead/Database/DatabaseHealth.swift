@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 
 /// What a process knows about whether its database can commit.
 ///

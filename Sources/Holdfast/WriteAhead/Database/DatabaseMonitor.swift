@@ -1,9 +1,9 @@
+private import HoldfastPlatform
+private import HoldfastTextFormats
 internal import Logging
-private import Platform
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
-private import TextFormats
 
 /// The periodic work on a region's database: probing it, expiring request IDs, and warning of volatile defaults.
 struct DatabaseMonitor: Sendable {

@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 
 /// What an error of a statement or of the application's function says about its cause.
 package enum ErrorCause: Sendable {

@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 
 /// The PL/pgSQL that runs between two writes: it checks the deferred constraints, and resets the session.
 ///

@@ -1,6 +1,6 @@
-internal import Platform
+internal import HoldfastPlatform
+internal import HoldfastStoreTools
 public import ReplayStore
-internal import StoreTools
 
 /// Transfers snapshots through a directory that every member can reach, such as a mounted volume.
 ///

@@ -1,5 +1,5 @@
 internal import Dispatch
-internal import Platform
+internal import HoldfastPlatform
 
 /// A bounded queue of the committed entries that the engine has delivered and the replica has not applied yet.
 final class ApplyQueue: Sendable {

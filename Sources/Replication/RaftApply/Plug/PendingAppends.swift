@@ -1,7 +1,7 @@
-private import Bytes
 internal import Holdfast
+private import HoldfastBytes
+internal import HoldfastPlatform
 internal import Logging
-internal import Platform
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore

@@ -1,7 +1,7 @@
-internal import Bytes
 internal import Holdfast
+internal import HoldfastBytes
+internal import HoldfastPlatform
 private import Logging
-internal import Platform
 internal import ReplayStore
 
 /// Adapts the callback-based engine behind a ``RaftPlug`` to ``ConsensusEngine``.

@@ -1,10 +1,10 @@
-private import Bytes
 internal import Holdfast
-internal import Platform
+private import HoldfastBytes
+internal import HoldfastPlatform
+private import HoldfastStoreTools
 internal import RegionFailover
 internal import ReplayFormat
 public import ReplayStore
-private import StoreTools
 
 extension RaftPlug {
     /// Turns a snapshot into one that rolls a cluster back, or that starts a new cluster from a backup.

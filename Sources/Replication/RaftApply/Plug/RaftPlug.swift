@@ -1,6 +1,6 @@
 private import Dispatch
 public import Holdfast
-internal import Platform
+internal import HoldfastPlatform
 internal import ReplayFormat
 public import ReplayStore
 

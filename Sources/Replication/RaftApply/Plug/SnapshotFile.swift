@@ -1,7 +1,7 @@
-private import Bytes
 private import FoundationEssentials
 private import Glibc
-package import Platform
+private import HoldfastBytes
+package import HoldfastPlatform
 package import ReplayStore
 
 /// The trailer of a snapshot file that a ``RaftPlug`` writes.

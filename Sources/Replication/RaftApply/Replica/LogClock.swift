@@ -1,5 +1,5 @@
 internal import Holdfast
-internal import Platform
+internal import HoldfastPlatform
 internal import RegionFailover
 
 /// The clock that timestamps proposals: the latest timestamp in the log, plus the time that has elapsed since.

@@ -1,5 +1,5 @@
 internal import Holdfast
-internal import Platform
+internal import HoldfastPlatform
 internal import ReplayStore
 
 /// Tracks this process's in-flight proposals, limits their number and size, and delivers their outcomes.

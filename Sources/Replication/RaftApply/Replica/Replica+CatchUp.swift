@@ -1,8 +1,8 @@
 internal import Holdfast
+internal import HoldfastPlatform
+private import HoldfastStoreTools
 private import Logging
-internal import Platform
 internal import ReplayStore
-private import StoreTools
 
 // A replica that is far behind the log installs a snapshot. It proposes nothing until it has caught up.
 

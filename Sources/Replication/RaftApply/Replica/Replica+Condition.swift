@@ -1,6 +1,6 @@
 internal import Holdfast
+internal import HoldfastPlatform
 private import Logging
-internal import Platform
 internal import ReplayStore
 
 // Decides whether this member is stalled, and whether another member would do its work better. The one measure for both

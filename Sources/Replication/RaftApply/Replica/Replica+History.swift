@@ -1,7 +1,7 @@
-internal import Bytes
 internal import Holdfast
+internal import HoldfastBytes
+internal import HoldfastPlatform
 private import Logging
-internal import Platform
 internal import ReplayFormat
 internal import ReplayStore
 

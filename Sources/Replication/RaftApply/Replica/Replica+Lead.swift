@@ -1,6 +1,6 @@
 internal import Holdfast
+internal import HoldfastPlatform
 private import Logging
-internal import Platform
 internal import ReplayStore
 
 // The election of the leader, and the conditions under which a member gives the leadership up.

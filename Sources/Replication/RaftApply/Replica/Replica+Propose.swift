@@ -1,5 +1,5 @@
 package import Holdfast
-internal import Platform
+internal import HoldfastPlatform
 internal import RegionFailover
 internal import ReplayFormat
 package import ReplayStore

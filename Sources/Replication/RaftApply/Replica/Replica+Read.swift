@@ -1,4 +1,4 @@
-internal import Platform
+internal import HoldfastPlatform
 public import ReplayStore
 
 /// How recent the data of a read must be.

@@ -1,6 +1,6 @@
 internal import Holdfast
+internal import HoldfastPlatform
 private import Logging
-internal import Platform
 internal import RegionFailover
 package import ReplayStore
 

@@ -1,6 +1,6 @@
 public import Holdfast
+internal import HoldfastPlatform
 public import Logging
-internal import Platform
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore

@@ -1,5 +1,5 @@
 package import Holdfast
-internal import Platform
+internal import HoldfastPlatform
 package import ReplayStore
 
 /// The client side of session deduplication, which numbers this process's commands and tracks those in flight.

@@ -1,4 +1,4 @@
-internal import Platform
+internal import HoldfastPlatform
 internal import ReplayStore
 
 /// The disk space of a replica, as it reports it to the other members.

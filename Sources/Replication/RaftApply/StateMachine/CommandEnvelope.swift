@@ -1,4 +1,4 @@
-internal import Bytes
+internal import HoldfastBytes
 public import RegionFailover
 internal import ReplayFormat
 public import ReplayStore

@@ -1,5 +1,5 @@
-private import Bytes
 package import Holdfast
+private import HoldfastBytes
 internal import RegionFailover
 package import ReplayFormat
 internal import ReplayStore

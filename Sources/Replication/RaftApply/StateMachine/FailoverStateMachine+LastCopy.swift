@@ -1,5 +1,5 @@
 internal import Holdfast
-internal import Platform
+internal import HoldfastPlatform
 internal import ReplayFormat
 public import ReplayStore
 

@@ -1,8 +1,8 @@
 private import Glibc
-internal import Platform
+internal import HoldfastPlatform
+internal import HoldfastStoreTools
 private import ReplayFormat
 public import ReplayStore
-internal import StoreTools
 
 extension FailoverStateMachine {
     /// Writes a consistent snapshot; see ``OnDiskStateMachine/writeSnapshot(to:)``.

@@ -1,11 +1,11 @@
-internal import Bytes
 private import Holdfast
+internal import HoldfastBytes
+package import HoldfastPlatform
+private import HoldfastStoreTools
 private import Logging
-package import Platform
 public import RegionFailover
 internal import ReplayFormat
 public import ReplayStore
-private import StoreTools
 
 /// The failover controller as a replicated state machine, which only the log can change.
 ///

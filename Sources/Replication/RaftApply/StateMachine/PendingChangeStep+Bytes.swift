@@ -1,5 +1,5 @@
-private import Bytes
 internal import Holdfast
+private import HoldfastBytes
 internal import RegionFailover
 internal import ReplayFormat
 

@@ -1,8 +1,8 @@
-internal import Bytes
+internal import HoldfastBytes
+internal import HoldfastStoreTools
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
-internal import StoreTools
 
 /// The digest that replicas compare: it covers the store's logical content, the applied index, the log's time and the
 /// sessions.

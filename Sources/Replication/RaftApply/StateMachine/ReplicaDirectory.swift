@@ -1,5 +1,5 @@
 private import Glibc
-internal import Platform
+internal import HoldfastPlatform
 internal import ReplayStore
 
 /// A replica's directory, which contains one or more stores and a file `CURRENT` that names the active one.

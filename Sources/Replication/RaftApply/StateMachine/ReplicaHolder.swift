@@ -1,5 +1,5 @@
-internal import Bytes
-internal import Platform
+internal import HoldfastBytes
+internal import HoldfastPlatform
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore

@@ -1,6 +1,6 @@
-internal import Bytes
 internal import Holdfast
-internal import Platform
+internal import HoldfastBytes
+internal import HoldfastPlatform
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore

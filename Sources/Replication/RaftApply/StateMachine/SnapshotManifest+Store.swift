@@ -1,7 +1,7 @@
-private import Bytes
+private import HoldfastBytes
+private import HoldfastStoreTools
 private import ReplayFormat
 internal import ReplayStore
-private import StoreTools
 
 // Describes a store as a snapshot, and verifies a received store against that description.
 

@@ -1,6 +1,6 @@
 package import Holdfast
+package import HoldfastPlatform
 package import Logging
-package import Platform
 package import RaftApply
 
 /// The store behind the HTTP API: a local one, or a replica.

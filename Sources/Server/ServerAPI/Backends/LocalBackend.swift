@@ -1,7 +1,7 @@
 private import FoundationEssentials
 package import Holdfast
+package import HoldfastPlatform
 package import Logging
-package import Platform
 package import RaftApply
 
 /// A standalone store in the node's directory.

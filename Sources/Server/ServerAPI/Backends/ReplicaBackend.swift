@@ -1,8 +1,8 @@
 package import Holdfast
+package import HoldfastPlatform
+package import HoldfastTextFormats
 package import Logging
-package import Platform
 package import RaftApply
-package import TextFormats
 
 /// The URL of a replica's HTTP API, and its ``Receivers/digests``, which earlier releases do not register.
 package typealias Registration = (address: String, receivers: [String: UInt32]?)

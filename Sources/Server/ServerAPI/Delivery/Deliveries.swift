@@ -1,7 +1,7 @@
 internal import Holdfast
+internal import HoldfastPlatform
+internal import HoldfastTextFormats
 package import Logging
-internal import Platform
-internal import TextFormats
 
 /// The results of this process's sends to each region, for the log, the metrics and the status.
 package final class Deliveries: Sendable {

@@ -1,6 +1,6 @@
 internal import HTTPTransport
 internal import Holdfast
-private import Platform
+private import HoldfastPlatform
 
 /// Refuses a delivery to `/append` whose writes would return to a queue that they have already passed through.
 ///

@@ -1,5 +1,5 @@
 internal import HTTPTransport
-package import TextFormats
+package import HoldfastTextFormats
 
 /// A setting that cannot be used.
 package struct SettingMistake: Error, Equatable {

@@ -1,8 +1,8 @@
-private import Bytes
 package import HTTPTransport
 package import Holdfast
-private import Platform
-package import TextFormats
+private import HoldfastBytes
+private import HoldfastPlatform
+package import HoldfastTextFormats
 
 /// The URL, headers and TLS settings with which the node delivers writes to one region.
 package struct Receiver: Sendable, Equatable {

@@ -1,7 +1,7 @@
 internal import Holdfast
-internal import Platform
+internal import HoldfastPlatform
+internal import HoldfastTextFormats
 internal import RaftApply
-internal import TextFormats
 
 /// An in-memory time series of each queue's statistics over the last hour.
 final class QueueHistory: Sendable {

@@ -1,6 +1,6 @@
 internal import Holdfast
+internal import HoldfastTextFormats
 internal import RaftApply
-internal import TextFormats
 
 /// The status page at `/`: three files that are embedded in the program and render the response of `/overview`.
 enum StatusPage {

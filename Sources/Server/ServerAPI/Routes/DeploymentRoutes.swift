@@ -1,6 +1,6 @@
 internal import Holdfast
+internal import HoldfastTextFormats
 internal import RaftApply
-internal import TextFormats
 
 extension Route {
     /// The routes for the regions, the configuration and the history.

@@ -1,7 +1,7 @@
 internal import Holdfast
+internal import HoldfastTextFormats
 private import Logging
 internal import RaftApply
-internal import TextFormats
 
 extension Route {
     /// The routes that show or change the acting primary.

@@ -1,6 +1,6 @@
 internal import Holdfast
-private import Platform
-internal import TextFormats
+private import HoldfastPlatform
+internal import HoldfastTextFormats
 
 /// The rows of a response that lists entries or dead letters.
 struct Listing {

@@ -1,5 +1,5 @@
 internal import Holdfast
-internal import TextFormats
+internal import HoldfastTextFormats
 
 /// The OpenAPI 3.1 document of all routes.
 enum OpenAPI {

@@ -1,6 +1,6 @@
 internal import Holdfast
+internal import HoldfastTextFormats
 internal import RaftApply
-internal import TextFormats
 
 extension Route {
     /// The routes that only replicas have; a local node refuses them.

@@ -1,6 +1,6 @@
 internal import Holdfast
+internal import HoldfastTextFormats
 internal import RaftApply
-internal import TextFormats
 
 // The response bodies of the HTTP API, which use the same field names as the output of `holdfast`.
 

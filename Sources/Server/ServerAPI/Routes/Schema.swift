@@ -1,5 +1,5 @@
 internal import Holdfast
-internal import TextFormats
+internal import HoldfastTextFormats
 
 /// A JSON Schema.
 ///

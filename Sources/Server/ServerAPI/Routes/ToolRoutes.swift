@@ -1,8 +1,8 @@
 internal import Holdfast
-private import Platform
+private import HoldfastPlatform
+private import HoldfastStoreTools
+internal import HoldfastTextFormats
 internal import RaftApply
-private import StoreTools
-internal import TextFormats
 
 extension Route {
     /// The routes for Holdfast's own clients: `HTTPLink`, and `holdfast` when it is given a URL.

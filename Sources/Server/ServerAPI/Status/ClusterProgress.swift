@@ -1,6 +1,6 @@
 internal import Holdfast
+internal import HoldfastTextFormats
 internal import RaftApply
-internal import TextFormats
 
 /// The leader and the progress of each replica, as stored in etcd.
 struct ClusterProgress: Sendable {

@@ -1,6 +1,6 @@
 internal import FoundationEssentials
 internal import Holdfast
-package import TextFormats
+package import HoldfastTextFormats
 
 /// The response to `GET /status`, from which `holdfast-node status` builds its tables.
 package struct ClusterStatus: Decodable {

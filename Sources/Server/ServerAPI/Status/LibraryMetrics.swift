@@ -1,7 +1,7 @@
 internal import Holdfast
+private import HoldfastPlatform
+internal import HoldfastTextFormats
 internal import Metrics
-private import Platform
-internal import TextFormats
 
 /// Makes `/metrics` include what the library measures in this process; call it once, before a store is opened.
 package func collectLibraryMetrics() { MetricsSystem.bootstrap(LibraryMetrics.shared) }

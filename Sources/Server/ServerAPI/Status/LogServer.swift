@@ -1,4 +1,4 @@
-internal import TextFormats
+internal import HoldfastTextFormats
 
 /// A member of etcd, as one replica sees it.
 package struct LogServer: Sendable, Decodable {

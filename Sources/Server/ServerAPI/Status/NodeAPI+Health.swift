@@ -1,7 +1,7 @@
 internal import Holdfast
-private import Platform
+private import HoldfastPlatform
+internal import HoldfastTextFormats
 internal import RaftApply
-internal import TextFormats
 
 /// The health checks for supervisors, load balancers and operators.
 extension NodeAPI {

@@ -1,7 +1,7 @@
 internal import Holdfast
-internal import Platform
+internal import HoldfastPlatform
+internal import HoldfastTextFormats
 internal import RaftApply
-internal import TextFormats
 
 /// The metrics of a node, in the text format of Prometheus.
 extension NodeAPI {

@@ -1,7 +1,7 @@
 internal import Holdfast
-private import Platform
+private import HoldfastPlatform
+internal import HoldfastTextFormats
 internal import RaftApply
-internal import TextFormats
 
 /// The status of all replicas and all regions, as seen from this node.
 extension NodeAPI {

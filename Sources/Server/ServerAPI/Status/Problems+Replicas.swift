@@ -1,6 +1,6 @@
 internal import Holdfast
+internal import HoldfastTextFormats
 private import RaftApply
-internal import TextFormats
 
 /// The problems of etcd and of the replicas.
 extension ClusterStatus {

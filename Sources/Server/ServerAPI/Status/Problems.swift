@@ -1,5 +1,5 @@
 internal import Holdfast
-package import TextFormats
+package import HoldfastTextFormats
 
 /// A problem, and what the operator should do next.
 package struct Problem {

@@ -1,7 +1,7 @@
 private import FoundationEssentials
-internal import Platform
+internal import HoldfastPlatform
+internal import HoldfastTextFormats
 internal import RaftApply
-internal import TextFormats
 
 /// Asks the other replicas for their readiness at the addresses that they advertise.
 ///

@@ -1,6 +1,6 @@
 private import Holdfast
-private import Platform
-package import TextFormats
+private import HoldfastPlatform
+package import HoldfastTextFormats
 
 /// The number and the duration of a node's HTTP requests, by route and status.
 package final class RequestMetrics: Sendable {

@@ -1,9 +1,9 @@
 internal import Holdfast
+internal import HoldfastPlatform
+internal import HoldfastTextFormats
 private import Logging
-internal import Platform
 internal import RaftApply
 private import Synchronization
-internal import TextFormats
 
 /// Everything in the status that comes from the node's files.
 struct StoreFacts: Sendable {

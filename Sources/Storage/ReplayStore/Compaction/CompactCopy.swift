@@ -1,7 +1,7 @@
-private import Bytes
-internal import LMDB
-private import Pages
-internal import Platform
+private import HoldfastBytes
+internal import HoldfastLMDB
+private import HoldfastPages
+internal import HoldfastPlatform
 
 /// Writes and verifies a copy of a data file without its free pages.
 ///

@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 
 /// Decides when the data file of an open store has enough free pages to be worth a compaction.
 package struct CompactionTrigger: Sendable {

@@ -1,8 +1,8 @@
 internal import Dispatch
 private import Glibc
-private import LMDB
+private import HoldfastLMDB
+internal import HoldfastPlatform
 private import Logging
-internal import Platform
 private import Synchronization
 
 /// Replaces the data file of an open store with a compact copy, on the writer thread and between two transactions.

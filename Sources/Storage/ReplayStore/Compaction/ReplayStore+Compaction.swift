@@ -1,7 +1,7 @@
 internal import Dispatch
+private import HoldfastPages
+internal import HoldfastPlatform
 private import Logging
-private import Pages
-internal import Platform
 private import ReplayFormat
 
 // An open store returns the space of a delivered backlog by itself. This file has the part that runs beside the

@@ -1,5 +1,5 @@
-internal import LMDB
-private import Platform
+internal import HoldfastLMDB
+private import HoldfastPlatform
 
 /// Detects that another program, such as `cp -a`, `rsync` or `tar`, is copying the files of an open store.
 ///

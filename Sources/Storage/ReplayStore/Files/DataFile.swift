@@ -1,7 +1,7 @@
 private import Glibc
-private import LMDB
-package import Pages
-package import Platform
+private import HoldfastLMDB
+package import HoldfastPages
+package import HoldfastPlatform
 
 /// The data file `data.mdb`: its name, and the checks that run before LMDB opens it.
 package enum DataFile {

@@ -1,5 +1,5 @@
 private import Glibc
-package import Platform
+package import HoldfastPlatform
 
 /// The paths and file identities (device and inode) that a data file and its LOCK file had when they were opened.
 ///

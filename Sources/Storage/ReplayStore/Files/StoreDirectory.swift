@@ -1,8 +1,8 @@
 private import Glibc
-private import Journal
-package import LMDB
-internal import Pages
-package import Platform
+private import HoldfastJournal
+package import HoldfastLMDB
+internal import HoldfastPages
+package import HoldfastPlatform
 
 /// A locked store directory: until this object is released, nothing else in this or another process can open the store.
 package final class StoreDirectory: Sendable {

@@ -1,5 +1,5 @@
 private import Glibc
-package import Platform
+package import HoldfastPlatform
 
 /// Waits for another process to release a store, and reserves it for this process.
 ///

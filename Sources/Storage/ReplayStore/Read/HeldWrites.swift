@@ -1,7 +1,7 @@
-private import Bytes
+private import HoldfastBytes
+package import HoldfastZstd
 package import RegionFailover
 package import ReplayFormat
-package import Zstd
 
 /// The position, key and age of an entry or a dead letter, without its value.
 package struct HeldWrite: Sendable {

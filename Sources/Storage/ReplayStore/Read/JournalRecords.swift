@@ -1,4 +1,4 @@
-internal import Journal
+internal import HoldfastJournal
 package import ReplayFormat
 
 /// Replays the journal records that have not been checkpointed to the data file.

@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 internal import ReplayFormat
 
 /// The in-memory table of all changes since the last checkpoint, which overlays the data file.

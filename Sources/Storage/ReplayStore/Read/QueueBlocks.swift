@@ -1,6 +1,6 @@
-internal import Bytes
+internal import HoldfastBytes
+package import HoldfastZstd
 package import ReplayFormat
-package import Zstd
 
 /// A source of rows and blocks from one consistent state of a store: a read snapshot or a write transaction.
 package protocol RowReader: ~Copyable {

@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 internal import ReplayFormat
 
 /// Reads a store on another machine.

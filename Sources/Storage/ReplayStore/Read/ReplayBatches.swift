@@ -1,5 +1,5 @@
-private import Bytes
-internal import Platform
+private import HoldfastBytes
+internal import HoldfastPlatform
 public import RegionFailover
 public import ReplayFormat
 

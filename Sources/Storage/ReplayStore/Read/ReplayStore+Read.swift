@@ -1,12 +1,12 @@
-private import Bytes
 internal import Dispatch
 private import Glibc
-internal import LMDB
-internal import Platform
+private import HoldfastBytes
+internal import HoldfastLMDB
+internal import HoldfastPlatform
+package import HoldfastZstd
 package import RegionFailover
 internal import ReplayFormat
 internal import Synchronization
-package import Zstd
 
 extension ReplayStore {
     /// Runs `body` on a snapshot of the last commit, on a reader thread.

@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 package import RegionFailover
 package import ReplayFormat
 

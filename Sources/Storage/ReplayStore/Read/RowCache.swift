@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 internal import ReplayFormat
 
 /// The rows that a remote reader has recently downloaded, so that it does not download them again.

@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 package import ReplayFormat
 
 /// Some rows of a store as of one commit, from which a program on another machine builds a ``StoreView``.

@@ -1,5 +1,5 @@
-private import Bytes
-internal import Pages
+private import HoldfastBytes
+internal import HoldfastPages
 internal import ReplayFormat
 
 /// A merged view of the data file and the memtable that overlays it.

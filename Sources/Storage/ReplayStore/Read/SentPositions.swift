@@ -1,4 +1,4 @@
-internal import Platform
+internal import HoldfastPlatform
 
 /// Tracks how far each queue has been handed out, so that a removal can say which entries may still arrive.
 ///

@@ -1,5 +1,5 @@
+internal import HoldfastZstd
 internal import ReplayFormat
-internal import Zstd
 
 extension StoreView {
     /// Returns the store's compression dictionaries by number, leaving out any whose stored copies are all damaged.

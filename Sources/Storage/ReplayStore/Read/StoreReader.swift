@@ -1,9 +1,9 @@
 private import Glibc
-internal import LMDB
-internal import Pages
-internal import Platform
+internal import HoldfastLMDB
+internal import HoldfastPages
+internal import HoldfastPlatform
+package import HoldfastZstd
 private import ReplayFormat
-package import Zstd
 
 /// A store that is open only for reading; another process can write to it at the same time.
 package final class StoreReader {

@@ -1,6 +1,6 @@
+package import HoldfastZstd
 package import RegionFailover
 package import ReplayFormat
-package import Zstd
 
 /// A store that can be read: one that this process has open, or the files of one that a service has open.
 package protocol StoreReading: Sendable {

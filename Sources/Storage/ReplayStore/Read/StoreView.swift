@@ -1,7 +1,7 @@
-private import Bytes
-internal import LMDB
-package import Pages
-private import Platform
+private import HoldfastBytes
+internal import HoldfastLMDB
+package import HoldfastPages
+private import HoldfastPlatform
 package import RegionFailover
 package import ReplayFormat
 

@@ -1,5 +1,5 @@
-private import Bytes
-package import LMDB
+private import HoldfastBytes
+package import HoldfastLMDB
 package import ReplayFormat
 
 /// The rows of the data file as one LMDB transaction sees them.

@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 private import Synchronization
 
 /// How long a store's disk operations are taking.

@@ -1,5 +1,5 @@
+private import HoldfastPlatform
 private import Metrics
-private import Platform
 package import RegionFailover
 package import ReplayFormat
 

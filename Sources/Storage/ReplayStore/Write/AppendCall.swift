@@ -1,7 +1,7 @@
+package import HoldfastZstd
 package import RegionFailover
 package import ReplayFormat
 internal import Synchronization
-package import Zstd
 
 /// An append that has been validated and encoded on the caller's task and is ready for a transaction.
 ///

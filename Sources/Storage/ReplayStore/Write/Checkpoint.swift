@@ -1,7 +1,7 @@
-private import Bytes
 private import Dispatch
-internal import LMDB
-internal import Platform
+private import HoldfastBytes
+internal import HoldfastLMDB
+internal import HoldfastPlatform
 internal import ReplayFormat
 
 /// An LMDB write transaction that flushes the memtable to the data file.

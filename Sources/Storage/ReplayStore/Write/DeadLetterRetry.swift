@@ -1,6 +1,6 @@
+internal import HoldfastZstd
 package import RegionFailover
 import ReplayFormat
-internal import Zstd
 
 /// As many of the selected dead letters as one transaction can retry or discard, in the order of their positions.
 struct DeadLetterBatch {

@@ -1,4 +1,4 @@
-internal import Platform
+internal import HoldfastPlatform
 package import RegionFailover
 private import ReplayFormat
 

@@ -1,6 +1,6 @@
 internal import Dispatch
+internal import HoldfastPlatform
 internal import Logging
-internal import Platform
 private import Synchronization
 
 /// Group commit: concurrent calls share one transaction and one sync.

@@ -1,8 +1,8 @@
-package import Bytes
-private import Platform
+package import HoldfastBytes
+private import HoldfastPlatform
+package import HoldfastZstd
 package import RegionFailover
 package import ReplayFormat
-package import Zstd
 
 /// A frame, meaning a group of encoded and possibly compressed entries, that is ready to be stored as a block.
 ///

@@ -1,4 +1,4 @@
-internal import Platform
+internal import HoldfastPlatform
 package import RegionFailover
 
 /// Wakes tasks that wait for a queue to change.

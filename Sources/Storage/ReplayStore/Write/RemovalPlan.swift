@@ -1,7 +1,7 @@
-internal import Bytes
+internal import HoldfastBytes
+internal import HoldfastZstd
 internal import RegionFailover
 internal import ReplayFormat
-internal import Zstd
 
 /// The planned changes of one removal step, computed before anything is modified so that it can still be rejected.
 struct RemovalPlan {

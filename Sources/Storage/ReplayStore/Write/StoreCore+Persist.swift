@@ -1,8 +1,8 @@
-private import Bytes
-internal import Journal
-private import LMDB
+private import HoldfastBytes
+internal import HoldfastJournal
+private import HoldfastLMDB
+private import HoldfastPlatform
 internal import Logging
-private import Platform
 internal import ReplayFormat
 
 // How a transaction becomes durable.

@@ -1,9 +1,9 @@
 private import Dispatch
-internal import LMDB
-internal import Platform
+internal import HoldfastLMDB
+internal import HoldfastPlatform
+package import HoldfastZstd
 internal import RegionFailover
 package import ReplayFormat
-package import Zstd
 
 /// The in-memory state on which write transactions operate.
 ///

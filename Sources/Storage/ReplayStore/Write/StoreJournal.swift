@@ -1,7 +1,7 @@
-private import Bytes
-internal import Journal
+private import HoldfastBytes
+internal import HoldfastJournal
+private import HoldfastPlatform
 internal import Logging
-private import Platform
 internal import ReplayFormat
 
 /// The write-ahead journal of a standalone store, which commits each small transaction with one write and one sync.

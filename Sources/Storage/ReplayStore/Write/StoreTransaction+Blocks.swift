@@ -1,7 +1,7 @@
 // How appended writes become blocks of a queue.
 
-internal import Bytes
-private import Platform
+internal import HoldfastBytes
+private import HoldfastPlatform
 internal import RegionFailover
 internal import ReplayFormat
 

@@ -1,5 +1,5 @@
-private import Bytes
-private import Platform
+private import HoldfastBytes
+private import HoldfastPlatform
 package import RegionFailover
 package import ReplayFormat
 

@@ -1,6 +1,6 @@
-private import Bytes
-private import LMDB
-private import Platform
+private import HoldfastBytes
+private import HoldfastLMDB
+private import HoldfastPlatform
 package import RegionFailover
 import ReplayFormat
 

@@ -1,5 +1,5 @@
-private import LMDB
-internal import Pages
+private import HoldfastLMDB
+internal import HoldfastPages
 internal import RegionFailover
 import ReplayFormat
 

@@ -1,5 +1,5 @@
-internal import Bytes
-private import Platform
+internal import HoldfastBytes
+private import HoldfastPlatform
 package import RegionFailover
 package import ReplayFormat
 

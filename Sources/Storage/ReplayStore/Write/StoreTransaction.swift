@@ -1,6 +1,6 @@
-private import Bytes
-internal import LMDB
-private import Platform
+private import HoldfastBytes
+internal import HoldfastLMDB
+private import HoldfastPlatform
 package import RegionFailover
 package import ReplayFormat
 

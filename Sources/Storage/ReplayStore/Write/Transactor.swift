@@ -1,6 +1,6 @@
-internal import LMDB
+internal import HoldfastLMDB
+internal import HoldfastPlatform
 internal import Logging
-internal import Platform
 private import RegionFailover
 
 /// Executes the batches that ``GroupCommit`` forms, one transaction at a time.

@@ -1,8 +1,8 @@
-private import Bytes
+private import HoldfastBytes
+private import HoldfastZstd
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
-private import Zstd
 
 // Checks for the format rules that decoding a row does not enforce, and for consistency between rows.
 

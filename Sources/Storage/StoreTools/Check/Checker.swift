@@ -1,7 +1,7 @@
+internal import HoldfastZstd
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
-internal import Zstd
 
 /// The state of one store check: runs the checks for a level against a snapshot, and collects their findings.
 struct Checker {

@@ -1,4 +1,4 @@
-internal import Bytes
+internal import HoldfastBytes
 internal import ReplayFormat
 
 /// Collects the rows of a replica's table `raft`, and checks that they are consistent with each other.

@@ -1,6 +1,6 @@
 private import Glibc
-internal import Pages
-internal import Platform
+internal import HoldfastPages
+internal import HoldfastPlatform
 internal import RegionFailover
 internal import ReplayStore
 

@@ -1,8 +1,8 @@
-private import Bytes
+private import HoldfastBytes
+internal import HoldfastZstd
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
-internal import Zstd
 
 /// Verifies the blocks of one queue in order, and recomputes the counters in its region's row.
 ///

@@ -1,5 +1,5 @@
-private import Pages
-private import Platform
+private import HoldfastPages
+private import HoldfastPlatform
 package import RegionFailover
 internal import ReplayFormat
 package import ReplayStore

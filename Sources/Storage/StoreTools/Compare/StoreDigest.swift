@@ -1,4 +1,4 @@
-package import Bytes
+package import HoldfastBytes
 package import RegionFailover
 package import ReplayFormat
 package import ReplayStore

@@ -1,6 +1,6 @@
+internal import HoldfastZstd
 internal import ReplayFormat
 internal import ReplayStore
-internal import Zstd
 
 /// Trains a compression dictionary on the queued entries.
 enum DictionaryTraining {

@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 internal import RegionFailover
 package import ReplayFormat
 internal import ReplayStore

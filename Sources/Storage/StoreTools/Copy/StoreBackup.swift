@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 package import RegionFailover
 package import ReplayFormat
 package import ReplayStore

@@ -1,7 +1,7 @@
-private import Bytes
 private import Glibc
-internal import LMDB
-internal import Platform
+private import HoldfastBytes
+internal import HoldfastLMDB
+internal import HoldfastPlatform
 package import ReplayFormat
 package import ReplayStore
 

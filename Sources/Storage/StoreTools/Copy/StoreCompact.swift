@@ -1,6 +1,6 @@
-private import Bytes
 private import Glibc
-internal import Platform
+private import HoldfastBytes
+internal import HoldfastPlatform
 package import RegionFailover
 internal import ReplayFormat
 package import ReplayStore

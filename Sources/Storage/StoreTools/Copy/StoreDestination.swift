@@ -1,5 +1,5 @@
 private import Glibc
-internal import Platform
+internal import HoldfastPlatform
 internal import ReplayStore
 
 /// Holds the lock on the directory of a store under construction, so that no other process can create or open a store

@@ -1,9 +1,9 @@
-private import Bytes
-private import Platform
+private import HoldfastBytes
+private import HoldfastPlatform
+internal import HoldfastZstd
 package import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
-internal import Zstd
 
 /// The options for rewriting a store.
 package struct Rewriting: Sendable {

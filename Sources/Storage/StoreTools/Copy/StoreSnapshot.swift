@@ -1,6 +1,6 @@
-package import Bytes
 private import Glibc
-internal import Platform
+package import HoldfastBytes
+internal import HoldfastPlatform
 package import ReplayStore
 
 /// File operations for the snapshots that one replica sends to another.

@@ -1,4 +1,4 @@
-private import Bytes
+private import HoldfastBytes
 private import RegionFailover
 package import ReplayFormat
 package import ReplayStore

@@ -1,8 +1,8 @@
-package import Bytes
+package import HoldfastBytes
+private import HoldfastZstd
 package import RegionFailover
 package import ReplayFormat
 package import ReplayStore
-private import Zstd
 
 /// The header of a dump, as of one commit.
 package struct DumpHeader: Sendable {

@@ -1,9 +1,9 @@
-package import Bytes
-private import Platform
+package import HoldfastBytes
+private import HoldfastPlatform
+private import HoldfastZstd
 package import RegionFailover
 package import ReplayFormat
 package import ReplayStore
-private import Zstd
 
 /// Builds a new store from the entries and rows of a dump or a recovery.
 ///

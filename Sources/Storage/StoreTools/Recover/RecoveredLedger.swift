@@ -1,4 +1,4 @@
-internal import Bytes
+internal import HoldfastBytes
 internal import RegionFailover
 internal import ReplayFormat
 private import ReplayStore

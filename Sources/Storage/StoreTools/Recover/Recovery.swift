@@ -1,9 +1,9 @@
-internal import Pages
-private import Platform
+internal import HoldfastPages
+private import HoldfastPlatform
+internal import HoldfastZstd
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
-internal import Zstd
 
 /// Writes a new store from salvaged rows.
 struct Recovery {

@@ -1,4 +1,4 @@
-internal import Pages
+internal import HoldfastPages
 private import ReplayFormat
 internal import ReplayStore
 

@@ -1,9 +1,9 @@
-internal import Bytes
-internal import Pages
+internal import HoldfastBytes
+internal import HoldfastPages
+internal import HoldfastZstd
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
-internal import Zstd
 
 /// Reads the salvaged entries and dead letters of one queue as a stream, with at most one write for each position.
 struct SalvagedQueue {

@@ -1,4 +1,4 @@
-internal import Pages
+internal import HoldfastPages
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore

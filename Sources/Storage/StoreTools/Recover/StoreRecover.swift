@@ -1,6 +1,6 @@
 private import Glibc
-internal import Pages
-internal import Platform
+internal import HoldfastPages
+internal import HoldfastPlatform
 package import RegionFailover
 package import ReplayFormat
 package import ReplayStore

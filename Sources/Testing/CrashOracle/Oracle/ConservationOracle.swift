@@ -1,6 +1,6 @@
 public import Holdfast
+internal import HoldfastStoreTools
 private import ReplayStore
-internal import StoreTools
 
 /// Compares a store with the writes that a test issued, and reports each mistake of the store.
 ///

@@ -1,7 +1,7 @@
 public import Holdfast
+internal import HoldfastStoreTools
 private import ReplayFormat
 private import ReplayStore
-internal import StoreTools
 
 /// Everything that a store has for one region: the queue, the dead letters and the lost entries.
 public struct QueueContents: Sendable, Hashable {

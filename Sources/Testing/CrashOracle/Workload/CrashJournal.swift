@@ -1,6 +1,6 @@
 private import Glibc
 package import Holdfast
-private import Platform
+private import HoldfastPlatform
 private import ReplayStore
 
 /// An append-only file of `CrashEvent` records, which shows how far a process had got when it was killed.

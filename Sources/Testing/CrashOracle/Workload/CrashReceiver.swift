@@ -1,5 +1,5 @@
 import Holdfast
-internal import Platform
+internal import HoldfastPlatform
 
 /// A receiver that accepts every second entry and refuses the others.
 final class CrashReceiver: Sendable {

@@ -1,5 +1,5 @@
 import Holdfast
-private import Platform
+private import HoldfastPlatform
 
 /// Runs a ``CrashWorkload`` in one process, until it finishes or is killed.
 struct CrashWorker {

@@ -1,5 +1,5 @@
 internal import Holdfast
-private import Platform
+private import HoldfastPlatform
 internal import RaftApply
 import RegionFailover
 import ReplayFormat

@@ -1,6 +1,6 @@
 private import Dispatch
 private import FoundationEssentials
-internal import Platform
+internal import HoldfastPlatform
 public import RaftApply
 internal import ReplayStore
 

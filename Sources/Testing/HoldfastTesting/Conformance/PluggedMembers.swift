@@ -1,5 +1,5 @@
 private import FoundationEssentials
-internal import Platform
+internal import HoldfastPlatform
 internal import RaftApply
 internal import ReplayStore
 

@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 import RaftApply
 import ReplayStore
 

@@ -1,4 +1,4 @@
-private import Platform
+private import HoldfastPlatform
 internal import ReplayFormat
 
 /// A prefix tree of all the sequences of queued writes that a linearizability search has tried.

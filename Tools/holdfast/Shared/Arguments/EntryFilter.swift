@@ -1,6 +1,6 @@
 import ArgumentParser
 import Holdfast
-import TextFormats
+import HoldfastTextFormats
 
 /// The options that select entries or dead letters; an entry must match all that are given.
 struct EntryFilter: ParsableArguments {

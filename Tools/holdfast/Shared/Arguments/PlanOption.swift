@@ -1,7 +1,7 @@
 import ArgumentParser
-import Bytes
 import Holdfast
-import Zstd
+import HoldfastBytes
+import HoldfastZstd
 
 /// The option `--if-plan`, which binds the command that a plan prints to the state that the plan has listed.
 struct PlanOption: ParsableArguments {

@@ -1,7 +1,7 @@
 import ArgumentParser
 import FoundationEssentials
 import Holdfast
-import Platform
+import HoldfastPlatform
 
 extension CompletionKind {
     /// Shell completion that offers the regions of the store on the command line, or nothing if it cannot be read.

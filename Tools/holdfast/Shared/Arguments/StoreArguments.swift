@@ -1,7 +1,7 @@
 import ArgumentParser
 import Holdfast
-import Platform
-import ToolOptions
+import HoldfastPlatform
+import HoldfastToolOptions
 
 /// The store argument and `--wait`, for subcommands that change a store or need exclusive access to it.
 struct StoreArgument: ParsableArguments {

@@ -1,6 +1,6 @@
 import ArgumentParser
 import Holdfast
-import TextFormats
+import HoldfastTextFormats
 
 /// Rejects an unknown subcommand, and suggests the one that the user probably meant.
 ///

@@ -1,7 +1,7 @@
 import ArgumentParser
 import Holdfast
-import TextFormats
-import ToolOptions
+import HoldfastTextFormats
+import HoldfastToolOptions
 
 /// A time on the command line: a point in time, or a duration before or after the present.
 struct TypedTime: Sendable, Hashable {

@@ -1,9 +1,9 @@
 import ArgumentParser
 import Holdfast
-import Platform
+import HoldfastPlatform
+import HoldfastTextFormats
+import HoldfastToolOptions
 import Synchronization
-import TextFormats
-import ToolOptions
 
 /// The option `--wait`: how long a subcommand waits for a store that another process has open.
 struct WaitOption: ParsableArguments {

@@ -1,7 +1,7 @@
 import ArgumentParser
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 // Adds command-line advice to the library's errors. The library knows neither which subcommand is running nor which
 // paths the user typed.

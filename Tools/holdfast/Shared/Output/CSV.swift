@@ -1,4 +1,4 @@
-import TextFormats
+import HoldfastTextFormats
 
 /// Tables as comma-separated values (RFC 4180), for spreadsheets.
 enum CSV {

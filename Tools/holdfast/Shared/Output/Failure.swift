@@ -1,7 +1,7 @@
 import ArgumentParser
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 extension ExitStatus {
     var exitCode: ExitCode { ExitCode(rawValue) }

@@ -1,5 +1,5 @@
 import Holdfast
-import TextFormats
+import HoldfastTextFormats
 
 /// A value that a subcommand prints, in JSON or in a table.
 protocol FieldValue: JSONValue {

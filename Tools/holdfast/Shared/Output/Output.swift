@@ -1,8 +1,8 @@
 import ArgumentParser
 import FoundationEssentials
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 enum Format: String, CaseIterable, ExpressibleByArgument, Sendable {
     case table, json, jsonl, csv

@@ -1,5 +1,5 @@
-import Platform
-import StoreTools
+import HoldfastPlatform
+import HoldfastStoreTools
 
 /// A progress line on standard error, shown only on a terminal and after the first second.
 struct Progress {

@@ -1,4 +1,4 @@
-import TextFormats
+import HoldfastTextFormats
 
 // Compact formatting of durations and percentages, and measuring and wrapping of text, for tables.
 

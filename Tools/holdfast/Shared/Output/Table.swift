@@ -1,6 +1,6 @@
 import FoundationEssentials
 import Holdfast
-import TextFormats
+import HoldfastTextFormats
 
 struct Column {
     var title: String

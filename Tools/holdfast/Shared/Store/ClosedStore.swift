@@ -1,7 +1,7 @@
 import Holdfast
-import Platform
-import StoreTools
-import TextFormats
+import HoldfastPlatform
+import HoldfastStoreTools
+import HoldfastTextFormats
 
 /// A consistent read-only view of a store, whose content does not change while this value exists.
 struct ClosedStore {

@@ -1,4 +1,4 @@
-import Platform
+import HoldfastPlatform
 
 /// How the last process that wrote to a store has left it.
 enum LastShutdown {

@@ -1,7 +1,7 @@
 import Glibc
 import Holdfast
-import Platform
-import StoreTools
+import HoldfastPlatform
+import HoldfastStoreTools
 
 // The library's advice assumes a directory that can be repaired or changed, so a snapshot needs its own.
 

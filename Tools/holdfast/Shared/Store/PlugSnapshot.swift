@@ -1,9 +1,9 @@
-import Bytes
 import Glibc
 import Holdfast
-import Platform
+import HoldfastBytes
+import HoldfastPlatform
+import HoldfastStoreTools
 import RaftApply
-import StoreTools
 
 /// A snapshot file of a `RaftPlug` that the command line names in place of a store.
 ///

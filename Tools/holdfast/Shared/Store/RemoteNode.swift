@@ -2,8 +2,8 @@ import ArgumentParser
 import FoundationEssentials
 import HTTPTransport
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 /// A `holdfast-node` that the command line names by its URL, in place of a store.
 struct RemoteNode: ServiceConnection {

@@ -1,6 +1,6 @@
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 // A read barrier for replicas. A running replica keeps its newest changes in memory, and can lag behind the log. Before
 // the tool reads a replica's files, it therefore asks the replica to apply every acknowledged command and to flush the

@@ -1,6 +1,6 @@
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 /// Appends writes that have been in a queue before, and tells the store as much about them as it understands.
 final class RequeuedAppend: Sendable {

@@ -1,8 +1,8 @@
 import Dispatch
 import Holdfast
-import Platform
-import TextFormats
-import Zstd
+import HoldfastPlatform
+import HoldfastTextFormats
+import HoldfastZstd
 
 /// Executes requests for a store: in this process, or in the service that has the store open.
 private protocol Control: StoreReading {

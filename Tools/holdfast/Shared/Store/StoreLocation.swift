@@ -1,6 +1,6 @@
 import Holdfast
-import Platform
-import TextFormats
+import HoldfastPlatform
+import HoldfastTextFormats
 
 /// Resolves a path from the command line to the directories of the store's files and of its control socket.
 ///
