@@ -254,6 +254,11 @@ static void no_signal_has_a_handler(void) {
     }
 }
 
+// A Swift object points to the side table of its weak references with shifted bits, which LeakSanitizer cannot follow.
+// It would report the table of an object that another thread is about to release when the process exits. If the object
+// or the holder of a weak reference leaks, that is still reported.
+const char *__lsan_default_suppressions(void) { return "leak:formWeakReference"; }
+
 int main(int count, char **arguments) {
     CHECK(count == 2);
     if (strcmp(arguments[1], "leak") == 0) {
