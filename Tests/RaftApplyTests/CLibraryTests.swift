@@ -57,6 +57,11 @@ import Testing
         try await run("echo '\(source)' | \(compiler) \(Self.strict) - \(Self.flags) && ./a.out")
     }
 
+    @Test("the released declarations and options are unchanged") func compatibility() async throws {
+        let source = Tool.source("Tests/Compatibility/c_api.c").path
+        try await run("cc -std=c11 \(Self.strict) -Wstrict-prototypes '\(source)' \(Self.flags) && ./a.out")
+    }
+
     @Test("it exports exactly the promised functions, and needs no library of Swift") func exports() async throws {
         let promised = [
             "apply", "apply_append", "call", "check_append", "close", "connect", "copy_for_rollback", "free", "open",
