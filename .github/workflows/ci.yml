@@ -25,6 +25,28 @@ jobs:
       - run: git config --global --add safe.directory '*'
       - run: .ci/run
 
+  # Each of these packages needs a build of its own, for which .ci/run has no time.
+  packages:
+    if: github.event_name == 'push' || github.event_name == 'pull_request'
+    name: ${{ matrix.command }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: swift:6.3-bookworm
+      options: --privileged --init --shm-size 4g --volume /tmp
+    strategy:
+      fail-fast: false
+      matrix:
+        command:
+          - Tools/counts --library
+          - Examples/Orders/run
+          - Examples/Profiles/run && Examples/Profiles/run --postgres
+          - Examples/Libraft/run
+    steps:
+      - uses: actions/checkout@v5
+      - run: git config --global --add safe.directory '*'
+      - run: ${{ matrix.command }}
+
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     name: ${{ matrix.command }}
