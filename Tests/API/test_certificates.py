@@ -1,9 +1,8 @@
-"""The certificates of the guides, their expiry, and their renewal."""
+"""The certificates of create-credentials, their expiry, and their renewal."""
 
 import contextlib
 import http.client
 import json
-import re
 import ssl
 import subprocess
 from typing import Any
@@ -62,13 +61,34 @@ class CertificateTest(ProgramTest):
     def kinds(self) -> list[str]:
         return [row["kind"] for row in self.get("/overview")["problems"]]
 
-    def test_a_strict_client_accepts_those_of_the_guides_and_a_single_node_has_no_problem(self) -> None:
-        for page, *files in (["Containers", "ca.crt", "tls.crt", "tls.key"], ["RunOnEtcd", "ca.pem", "r.pem", "r.key"]):
-            with self.subTest(page):
-                guide = (ROOT / f"Documentation/{page}.md").read_text()
-                self.shell(*re.findall(r"^umask 077.*?(?=^for role)", guide, re.DOTALL | re.MULTILINE))
-                self.serve(*files)
-                self.assertEqual((self.days_left(), self.kinds()), ({files[0]: 3650, files[1]: 365}, []))
+    def create_credentials(self, *hosts: str) -> int:
+        command = [ROOT / "Packaging/create-credentials", *hosts]
+        return subprocess.run(command, cwd=self.directory, capture_output=True, check=False).returncode
+
+    def files(self) -> dict[str, bytes]:
+        return {path.name: path.read_bytes() for path in self.directory.iterdir()}
+
+    def test_a_strict_client_accepts_those_of_the_script_and_a_single_node_has_no_problem(self) -> None:
+        self.assertEqual(self.create_credentials("node.example", "192.0.2.1", "::1"), 0)
+        self.assertEqual({path.stat().st_mode & 0o777 for path in self.directory.iterdir()}, {0o600})
+        for check in "-verify_hostname node.example", "-verify_ip 192.0.2.1", "-verify_ip ::1":
+            self.shell(f"openssl verify -CAfile ca.crt {check} tls.crt")
+        self.serve("ca.crt", "tls.crt", "tls.key")
+        self.assertEqual((self.days_left(), self.kinds()), ({"ca.crt": 3650, "tls.crt": 365}, []))
+
+    def test_the_script_overwrites_nothing_and_renews_with_the_same_authority(self) -> None:
+        self.assertEqual(self.create_credentials(), 0)
+        before = self.files()
+        self.assertEqual((self.create_credentials(), self.files()), (73, before))
+        self.shell("rm tls.crt tls.key")
+        self.assertEqual(self.create_credentials(), 0)
+        self.assertEqual({name for name, _ in self.files().items() - before.items()}, {"tls.crt", "tls.key"})
+        self.shell("openssl verify -CAfile ca.crt tls.crt; rm tls.crt tls.key ca.crt tokens")
+        self.assertEqual((self.create_credentials(), self.files()), (66, {"ca.key": before["ca.key"]}))
+
+    def test_the_script_creates_nothing_for_an_invalid_host(self) -> None:
+        for host, status in ("a,b", 64), ("192.0.2.1:7001", 64), ("192.0.2.256", 1):
+            self.assertEqual((self.create_credentials(host), self.files()), (status, {}))
 
     def test_every_authority_is_reported_before_it_expires(self) -> None:
         for name, days in ("ca", 2), ("region", 3), ("other", 300):

@@ -94,6 +94,7 @@ class ManifestTest(ProgramTest):
         """The secrets that the commands of the guide create."""
         guide = (ROOT / "Documentation/Containers.md").read_text()
         (script,) = re.findall(r"```sh\n(umask.*?)```", guide, re.DOTALL)
+        (self.directory / "Packaging").symlink_to(ROOT / "Packaging")
         subprocess.run(["bash", "-ec", script], cwd=self.directory, capture_output=True, check=True)
         return {
             name: {file: (self.directory / file).read_text() for file in re.findall(r"--from-file=(\S+)", options)}
