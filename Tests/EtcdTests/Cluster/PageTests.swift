@@ -43,9 +43,10 @@ struct PageTests {
             .replacing("127.0.0.1:2379", with: etcd.endpoints[0]).replacing("127.0.0.1:700", with: "127.0.0.1:\(ports)")
         let script = """
             cd '\(directory.path)'; trap 'kill $(jobs -p); wait' EXIT
+            ln -s '\(Tool.source("Packaging").path)' Packaging
             \(page)
             echo; curl -q -sk https://127.0.0.1:\(ports)1/state || echo "no certificate: $?"
-            curl -q -s --cacert ca.pem --cert r.pem --key r.key https://127.0.0.1:\(ports)1/state
+            curl -q -s --cacert ca.crt --cert tls.crt --key tls.key https://127.0.0.1:\(ports)1/state
             """
         let outcome = try await Tool.runBeside(["-c", script], program: "/bin/bash")
         let said = Comment(rawValue: outcome.output + outcome.errorOutput)
