@@ -30,7 +30,7 @@ enum { DISK_COUNT = sizeof disks / sizeof *disks };
 
 static int64_t counted_bytes;
 
-static int count_file(const char *path, const struct stat *status, int kind) {
+static int count_file(UNUSED const char *path, const struct stat *status, int kind) {
     if (kind == FTW_F) counted_bytes += status->st_size;
     return 0;
 }
@@ -186,7 +186,7 @@ int statfs(const char *path, struct statfs *status) {
 }
 
 // Whether a watch can be created depends on the other processes of the user. A store works without one.
-int inotify_init1(int flags) {
+int inotify_init1(UNUSED int flags) {
     errno = EMFILE;
     return -1;
 }

@@ -56,8 +56,8 @@ void *dispatch_queue_create_with_target(const char *label, void *attributes, voi
 }
 
 // The real functions would start a worker of libdispatch, and their number depends on the machine's processors.
-void dispatch_queue_set_width(void *queue, long width) {}
-void dispatch_set_target_queue(void *queue, void *target) {}
+void dispatch_queue_set_width(UNUSED void *queue, UNUSED long width) {}
+void dispatch_set_target_queue(UNUSED void *queue, UNUSED void *target) {}
 
 void dispatch_after_f(uint64_t when, void *queue, void *context, void (*job)(void *)) {
     if (when != UINT64_MAX) post_job(virtual_time(when), object_at(queue)->queue, job, context);
@@ -103,7 +103,7 @@ void dispatch_barrier_async(void *queue, void (^body)(void)) {
     });
 }
 
-void dispatch_apply(size_t count, void *queue, void (^body)(size_t)) {
+void dispatch_apply(size_t count, UNUSED void *queue, void (^body)(size_t)) {
     for (size_t index = 0; index < count; index++) body(index);
 }
 
@@ -120,13 +120,16 @@ typedef struct {
 
 static const char timer_mark;
 
-void *dispatch_source_create(void *type, uintptr_t handle, unsigned long mask, void *queue) {
+void *dispatch_source_create(UNUSED void *type, UNUSED uintptr_t handle, UNUSED unsigned long mask, void *queue) {
     Timer *timer = malloc(sizeof *timer);
     *timer = (Timer){.mark = &timer_mark, .queue = queue};
     return timer;
 }
 
-void dispatch_source_set_timer(Timer *timer, uint64_t when, uint64_t interval, uint64_t leeway) { timer->when = when; }
+void dispatch_source_set_timer(Timer *timer, uint64_t when, UNUSED uint64_t interval, UNUSED uint64_t leeway) {
+    timer->when = when;
+}
+
 void dispatch_source_set_event_handler_f(Timer *timer, void (*handler)(void *)) { timer->handler = handler; }
 void dispatch_set_context(Timer *timer, void *context) { timer->context = context; }
 void dispatch_activate(Timer *timer) { dispatch_after_f(timer->when, timer->queue, timer->context, timer->handler); }

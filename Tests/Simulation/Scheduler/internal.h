@@ -14,6 +14,9 @@
         real ? real : (real = dlsym(RTLD_NEXT, #name));        \
     })
 
+/// Marks a parameter that exists only because the caller dictates the signature.
+#define UNUSED __attribute__((unused))
+
 #define FOREVER INT64_MAX
 /// The reading of the monotonic clocks at the start, in nanoseconds.
 #define BOOT_OFFSET 1000000000000

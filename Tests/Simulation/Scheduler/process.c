@@ -14,7 +14,7 @@
 static const int64_t wall_offset = 1800000000000000000;
 
 /// Swift's runtime seeds its hash tables before this runs, so the program starts again to get a fixed order in them.
-__attribute__((constructor)) static void fix_hash_order(int count, char **arguments) {
+__attribute__((constructor)) static void fix_hash_order(UNUSED int count, char **arguments) {
     if (getenv("SWIFT_DETERMINISTIC_HASHING")) return;
     setenv("SWIFT_DETERMINISTIC_HASHING", "1", 1);
     execv("/proc/self/exe", arguments);
