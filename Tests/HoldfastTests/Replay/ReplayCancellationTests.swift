@@ -53,21 +53,23 @@ import Testing
         await controller.close()
     }
 
-    @Test("a cancelled loop can acknowledge its batch, but gets no other") func batches() async throws {
+    @Test("a cancelled task can flush a queue, but gets no batch twice", arguments: [1, 3] as [UInt64])
+    func batches(delivered: UInt64) async throws {
         let deployment = try await Deployment()
         let controller = deployment.controller
         try await controller.append((1...3).map { write($0) }, to: eu)
         let time = deployment.time
         let loop = Task {
+            try? await time.sleep(milliseconds: 1)
             for try await batch in controller.batches(for: eu, entriesMax: 1) {
-                try? await time.sleep(milliseconds: 1)
-                try await batch.acknowledge()
+                try #require(batch.attempt == 1)
+                if batch.through <= delivered { try await batch.acknowledge() }
             }
         }
         try await until { time.sleepers == 1 }
         loop.cancel()
-        #expect(await code { try await loop.value } == .cancelled)
-        #expect(try await controller.drain(eu).entries.map(\.position) == [2, 3])
+        #expect(await code { try await loop.value } == (delivered == 3 ? nil : .cancelled))
+        #expect(try await controller.pendingCount(for: eu) == 3 - delivered)
         await controller.close()
     }
 }

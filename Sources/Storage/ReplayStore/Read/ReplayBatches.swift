@@ -73,8 +73,10 @@ public struct ReplayBatch: Sendable {
 /// The batches of one region's queue, from the first entry that is not acknowledged.
 ///
 /// Only one batch is in flight. If it is not acknowledged, the next batch starts with the same entries again, with a
-/// higher ``ReplayBatch/attempt``. The sequence ends when the queue is empty. In a cancelled task, it throws
-/// ``HoldfastError/Code-swift.struct/cancelled``; a batch that was already read can still be acknowledged.
+/// higher ``ReplayBatch/attempt``. The sequence ends when the queue is empty.
+///
+/// A cancelled task can still flush the queue, but a retry loop must end. So the sequence then throws
+/// ``HoldfastError/Code-swift.struct/cancelled`` instead of repeating a batch.
 ///
 /// A region can have only one iterator at a time. As long as it exists, a second iterator, a drain or a direct
 /// acknowledgement throws ``HoldfastError/Code-swift.struct/replayerActive``.
@@ -102,14 +104,6 @@ public struct ReplayBatches: AsyncSequence, Sendable {
 
         /// The entries at the head of the queue; nil when it is empty.
         public mutating func next() async throws(HoldfastError) -> ReplayBatch? {
-            // Returning nil would tell the caller that the queue is empty.
-            guard !Task.isCancelled else {
-                throw HoldfastError(
-                    code: .cancelled,
-                    message: "The task was cancelled. The entries that were not acknowledged stay queued.",
-                    region: batches.region
-                )
-            }
             let claim = if let held = self.claim { held } else { try batches.store.claimQueue(batches.region) }
             self.claim = claim
             let head = try await batches.store.readHead(
@@ -120,6 +114,14 @@ public struct ReplayBatches: AsyncSequence, Sendable {
             )
             guard !head.entries.isEmpty else { return nil }
             let first = head.entries.firstPosition
+            // Returning nil would tell the caller that the queue is empty.
+            if first == lastFirst, Task.isCancelled {
+                throw HoldfastError(
+                    code: .cancelled,
+                    message: "The task was cancelled. The entries that were not acknowledged stay queued.",
+                    region: batches.region
+                )
+            }
             attempt = first == lastFirst ? attempt + 1 : 1
             lastFirst = first
             return ReplayBatch(
