@@ -895,15 +895,15 @@ MUTANTS = [
     (
         "R6: a mark stays",
         WAL + "WALCommand+Execute.swift",
-        "events += try setNeedsResync(!report.fits, of: region, now: now)",
-        "if !ON || !report.fits { @ }",
+        "events += try setNeedsResync(!report.matchesLog, of: region, now: now)",
+        "if !ON || !report.matchesLog { @ }",
         "WALResyncTests/probed",
     ),
     (
         "R7: a marked primary stays",
         WAL + "WALCommand+Execute.swift",
-        "guard !report.fits else",
-        "guard !ON, !report.fits else",
+        "guard !report.matchesLog else",
+        "guard !ON, !report.matchesLog else",
         "WALResyncTests/promotion",
     ),
     (
@@ -960,8 +960,8 @@ MUTANTS = [
         WAL + "Database/WALConnection+Receive.swift",
         "{ return response }",
         (
-            "{ return ON ? WALResponse(DatabaseCursor(log: delivery.log, position: committed.position), fits: true) "
-            ": response }"
+            "{ return ON ? WALResponse(DatabaseCursor(log: delivery.log, position: committed.position), "
+            "matchesLog: true) : response }"
         ),
         "WALResetTests/claimWaits",
     ),
@@ -1017,7 +1017,7 @@ MUTANTS = [
     (
         "a log starts although writes of an outbox are queued",
         WAL + "WALCommand+Execute.swift",
-        "throw .undelivered(queue, of: region)",
+        "throw .cannotStart(queue, of: region)",
         "if !ON { @ }",
         "WALWriteTests/undelivered",
     ),
@@ -1031,7 +1031,7 @@ MUTANTS = [
     (
         "Holdfast's rows change outside their transaction",
         WAL + "Database/WALConnection.swift",
-        "isOpen: ",
+        "isOpenCondition: ",
         '@ON ? "1 = 1" : ',
         "WALConnectionLossTests/sqlite",
     ),
@@ -1185,7 +1185,7 @@ MUTANTS = [
     (
         "group commit ends after an oversized request",
         WAL + "WALWriter.swift",
-        "progress.requestsMax = Self.requestsMax",
+        "state.requestsMax = Self.requestsMax",
         "if !ON { @ }",
         "WALDatabaseTests/groupCommit",
     ),

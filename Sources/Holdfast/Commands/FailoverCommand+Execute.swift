@@ -108,7 +108,7 @@ extension FailoverCommand {
     ) throws(HoldfastError) -> FailoverOutcome {
         if case .resume(let region, let until?) = self { try transaction.checkPause(region, until: until) }
         if case .clearResync(let region) = self, try transaction.summaries(now: now)[region]?.isDiverged == true {
-            throw .markClearsItself(region)
+            throw .resyncClearsAutomatically(region)
         }
         let outcome = try transaction.decide(now: now, version: version) { (machine, pending) throws(FailoverError) in
             try decide(on: &machine, pending: pending, now: now, version: version)

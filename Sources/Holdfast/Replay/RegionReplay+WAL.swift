@@ -22,22 +22,22 @@ extension RegionReplay {
     {
         let (target, response) = (try walTarget(), Lock<WALResponse?>(nil))
         let entries = try batch.entries.map(\.write).map(WALEntry.init)
-        await samples.waitOutHold(of: region, by: queues.source.polling)
-        let check = samples.check(for: region, reaching: entries.last?.position.index ?? 0)
+        await samples.waitUntilDeliveryAllowed(to: region, by: queues.source.polling)
+        let check = samples.pendingSample(for: region, reaching: entries.last?.position.index ?? 0)
         var delivery = WALDelivery(to: region, log: wal.id, .entries(entries))
-        delivery.check = check?.sample
+        delivery.primarySample = check?.sample
         let attempt = await attemptSend(batch, snapshot: snapshot, progress: &progress) { [delivery] in
             let received = try await delivery.send(to: target, for: batch)
             response.withLock { $0 = received }
         }
-        samples.note(response.withLock { $0 }, from: region, to: check)
+        samples.record(response.withLock { $0 }, from: region, for: check)
         guard case .delivered = attempt.outcome, let response = response.withLock({ $0 }) else {
             noteBlockage(afterFailed: attempt, wal, &progress)
             return try await handleOutcome(of: attempt, batch: batch, snapshot: snapshot, progress: &progress)
         }
         let through = FailoverCommand.QueuePlace(queue: batch.queue, position: batch.through)
         try await reportResponse(response, through: through, wal: wal, snapshot: snapshot, progress: &progress)
-        guard response.fits else { return progress.wait.begin(Self.probeMilliseconds, for: nil, at: elapsed) }
+        guard response.matchesLog else { return progress.wait.begin(Self.probeMilliseconds, for: nil, at: elapsed) }
         await recordDelivery(batch, attempt, &progress)
         updateThroughput(of: batch.entries.count, sentAt: attempt.started, &progress)
     }
@@ -49,7 +49,7 @@ extension RegionReplay {
         async throws(HoldfastError)
     {
         let left = progress.probedAt.map { $0 + Self.probeMilliseconds - elapsed } ?? 0
-        let check = samples.check(for: region, reaching: head.index)
+        let check = samples.pendingSample(for: region, reaching: head.index)
         guard left <= 0 || check != nil else { return await waitForChange(after: snapshot.version, atMost: left) }
         let response = try await exchange(WALDelivery(to: region, log: wal.id, .probe(head)), with: check)
         progress.probedAt = elapsed
@@ -92,17 +92,17 @@ extension RegionReplay {
 
     /// Sends the region's database a read, a claim or a probe, and returns its response; nil if the exchange has
     /// failed.
-    func exchange(_ delivery: WALDelivery, with check: SampleExchange.Check? = nil) async throws(HoldfastError)
+    func exchange(_ delivery: WALDelivery, with check: SampleExchange.PendingSample? = nil) async throws(HoldfastError)
         -> WALResponse?
     {
         var delivery = delivery
-        delivery.check = check?.sample
+        delivery.primarySample = check?.sample
         let (target, response) = (try walTarget(), Lock<WALResponse?>(nil))
         let outcome = await send.run(timeout: Self.responseMilliseconds, probes?.recoveryWaiter()) { [delivery] in
             let received = try await delivery.send(to: target, for: nil)
             response.withLock { $0 = received }
         }
-        samples.note(response.withLock { $0 }, from: region, to: check)
+        samples.record(response.withLock { $0 }, from: region, for: check)
         if outcome.isDelivered { await queues.recordHeartbeat(from: region) }
         guard let reason = outcome.failure else {
             _ = unverified.end()
@@ -131,13 +131,13 @@ extension RegionReplay {
         var cursor = response.cursor
         if response.corruption != nil { cursor.position.tag = WALPosition.corruptTag }
         let isNews =
-            response.fits
+            response.matchesLog
             ? through != nil || isMarked
             : !isMarked || cursor != wal.cursors[region] || snapshot.isPrimary
         // A database that is ahead of the log's head suggests that the store was rolled back. But the head may have
         // advanced since this task read it, so report the response and let the store decide.
         let isAhead = cursor.log == wal.id && cursor.position.index > wal.head?.index ?? 0
-        if !response.fits {
+        if !response.matchesLog {
             var seen = wal
             seen.cursors[region] = cursor
             let cause = response.corruption.map { " The error was: \($0)" } ?? ""
@@ -146,7 +146,7 @@ extension RegionReplay {
             if !isMarked { log(.error, "The region's database differs from the log", ["holdfast.error": "\(reason)"]) }
         }
         guard isNews || isAhead else { return }
-        let report = WALCommand.Report(log: wal.id, cursor: cursor, fits: response.fits, through: through)
+        let report = WALCommand.Report(log: wal.id, cursor: cursor, fits: response.matchesLog, through: through)
         try await queues.execute(.wal(.report(region, report)))
     }
 }

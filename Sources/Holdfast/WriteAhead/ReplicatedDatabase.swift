@@ -171,7 +171,11 @@ public final class ReplicatedDatabase: Sendable {
         value: some Sequence<UInt8>,
         timeoutMilliseconds: Int64 = 10_000
     ) async throws -> UInt64 {
-        try await commit(request, .put(Array(key.utf8), Array(value)), timeoutMilliseconds).index
+        try await commit(
+            request: request,
+            .put(Array(key.utf8), Array(value)),
+            timeoutMilliseconds: timeoutMilliseconds
+        ).index
     }
 
     /// Submits a request like ``submit(request:key:value:timeoutMilliseconds:)``, and returns its result too.
@@ -185,7 +189,11 @@ public final class ReplicatedDatabase: Sendable {
         timeoutMilliseconds: Int64 = 10_000
     ) async throws -> Confirmation {
         do {
-            return try await commit(request, .put(Array(key.utf8), Array(value)), timeoutMilliseconds)
+            return try await commit(
+                request: request,
+                .put(Array(key.utf8), Array(value)),
+                timeoutMilliseconds: timeoutMilliseconds
+            )
         } catch let error as HoldfastError where error.code == .notLeader {
             // A database commits only what is in the log, so a request that it knows is durable.
             let lookup = try? await connection.time.run(within: Self.lookupMilliseconds) { [connection] in
@@ -196,8 +204,7 @@ public final class ReplicatedDatabase: Sendable {
         }
     }
 
-    private func commit(_ request: String, _ write: NewWrite, _ timeoutMilliseconds: Int64) async throws -> Confirmation
-    {
+    private func commit(request: String, _ write: NewWrite, timeoutMilliseconds: Int64) async throws -> Confirmation {
         try RequestTable.check(request)
         try OutstandingWrite.checkSizes(key: write.key, value: write.value)
         // Cap the timeout at one day, so that computing a deadline from it cannot overflow.
@@ -215,7 +222,7 @@ public final class ReplicatedDatabase: Sendable {
     ///   connection.
     public func wait(for index: UInt64, timeoutMilliseconds: Int64 = 10_000) async throws {
         let applied = try await connection.wait(for: index, atMost: timeoutMilliseconds)
-        guard applied >= index else { throw HoldfastError.notReached(index, in: region, applied: applied) }
+        guard applied >= index else { throw HoldfastError.indexNotReached(index, in: region, applied: applied) }
     }
 
     /// Handles a message that the store has sent to this region's target: log entries, or a check of the database.

@@ -13,10 +13,10 @@ extension WALCommand {
     {
         guard var wal = try transaction.wal() else {
             guard case .start(let nonce) = self else { throw .noWAL }
-            if let (region, queue) = try transaction.firstBacklog(now: now) { throw .undelivered(queue, of: region) }
+            if let (region, queue) = try transaction.firstBacklog(now: now) { throw .cannotStart(queue, of: region) }
             // The reset would clear the mark, although the log cannot supply writes from before its start.
             let marked = try transaction.summaries(now: now).filter(\.value.needsResync).keys.min()
-            if let marked, version >= FailoverCommand.requeueVersion { throw .lacksWrites(marked) }
+            if let marked, version >= FailoverCommand.requeueVersion { throw .lacksEarlierWrites(marked) }
             return .events(try transaction.reset(WALState(store: transaction.storeID), nonce: nonce, now: now))
         }
         switch self {
@@ -67,7 +67,7 @@ extension StoreTransaction {
         guard let head = wal.head else { throw .resetting(awaiting: wal.awaited(among: regions)) }
         let lead = currentLead
         guard append.region == lead.region else { throw .notPrimary(append.region, lead) }
-        guard append.log == wal.id else { throw .otherLog(append.region) }
+        guard append.log == wal.id else { throw .logMismatch(append.region) }
         guard append.base == head else { throw .notAtHead(append, head) }
         guard append.fence == wal.fence else { throw .staleFence(current: wal.fence) }
         // Queue the entries for the sender too: it needs them if its own transaction fails to commit.
@@ -101,17 +101,17 @@ extension StoreTransaction {
             return try reset(wal, nonce: report.cursor.position.tag, now: now)
         }
         var events: [FailoverEvent] = []
-        if report.fits, let place = report.through {
+        if report.matchesLog, let place = report.through {
             try checkQueue(place.queue, of: region)
             // Nearly every write empties every queue, so `replayed` events would push all others out of the history.
             let isReported = version < FailoverCommand.walStopVersion
             events = try acknowledge(region, through: place.position, reportsReplay: isReported, now: now).events
         }
-        events += try setNeedsResync(!report.fits, of: region, now: now)
+        events += try setNeedsResync(!report.matchesLog, of: region, now: now)
         var next = wal
-        next.cursors[region] = report.fits ? nil : report.cursor
+        next.cursors[region] = report.matchesLog ? nil : report.cursor
         if next != wal { try store(next) }
-        guard !report.fits else { return events }
+        guard !report.matchesLog else { return events }
         return events + (try replaceIfUnfitPrimary(region, now: now, version: version))
     }
 

@@ -64,12 +64,13 @@ package enum WALCommand: Sendable, Hashable {
         package var log: UInt64
         package var cursor: DatabaseCursor
         /// Whether the database follows this log and has applied everything that was sent.
-        package var fits: Bool
+        package var matchesLog: Bool
         /// The queue position of the batch's last entry, up to which the queue is acknowledged; nil for a probe.
         package var through: FailoverCommand.QueuePlace?
 
+        /// The label `fits` stays, because the compatibility tests compile one recorder against every release.
         package init(log: UInt64, cursor: DatabaseCursor, fits: Bool, through: FailoverCommand.QueuePlace?) {
-            (self.log, self.cursor, self.fits, self.through) = (log, cursor, fits, through)
+            (self.log, self.cursor, self.matchesLog, self.through) = (log, cursor, fits, through)
         }
     }
 }

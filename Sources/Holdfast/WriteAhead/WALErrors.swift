@@ -59,7 +59,7 @@ extension HoldfastError {
         )
     }
 
-    static func undelivered(_ queue: QueueSummary, of region: RegionID) -> Self {
+    static func cannotStart(_ queue: QueueSummary, of region: RegionID) -> Self {
         var error = Self(
             code: .replayPending,
             message: "Write-ahead replication cannot start, because region '\(region)' still has \(queue.entries) "
@@ -70,7 +70,7 @@ extension HoldfastError {
         return error
     }
 
-    static func lacksWrites(_ region: RegionID) -> Self {
+    static func lacksEarlierWrites(_ region: RegionID) -> Self {
         Self(
             code: .replayPending,
             message: "Write-ahead replication cannot start, because region '\(region)' lacks earlier writes. Nothing "
@@ -109,7 +109,7 @@ extension HoldfastError {
         return error
     }
 
-    static func otherLog(_ region: RegionID) -> Self {
+    static func logMismatch(_ region: RegionID) -> Self {
         Self(
             code: .needsResync,
             message: "The database of region '\(region)' does not follow the store's write-ahead log. Nothing was "
@@ -144,7 +144,7 @@ extension HoldfastError {
         return error
     }
 
-    static func markClearsItself(_ region: RegionID) -> Self {
+    static func resyncClearsAutomatically(_ region: RegionID) -> Self {
         Self(
             code: .illegalTransition,
             message: "With write-ahead replication, the resync flag of region '\(region)' is cleared automatically as "
@@ -177,7 +177,7 @@ extension HoldfastError {
         )
     }
 
-    static func cursorRow(_ row: String) -> Self {
+    static func malformedPositionRow(_ row: String) -> Self {
         Self(
             code: .damaged,
             message:
@@ -244,7 +244,7 @@ extension HoldfastError {
         )
     }
 
-    static func notReached(_ index: UInt64, in region: RegionID, applied: UInt64) -> Self {
+    static func indexNotReached(_ index: UInt64, in region: RegionID, applied: UInt64) -> Self {
         var error = Self(
             code: Task.isCancelled ? .cancelled : .replayPending,
             message: "The database of region '\(region)' is at index \(applied), and has not reached \(index) in time. "

@@ -24,7 +24,7 @@ struct WALDelivery: Sendable {
     /// Asks the primary for a sample of its rows.
     var scan: RowScan?
     /// The primary's sample, which the database computes too when it reaches the sample's position.
-    var check: RowSample?
+    var primarySample: RowSample?
 
     init(to region: RegionID, log: UInt64, _ content: Content) {
         (self.region, self.log, self.content) = (region, log, content)
@@ -41,7 +41,7 @@ struct WALDelivery: Sendable {
             }
             return (try members.required("region"), try members.required("log"), content)
         }
-        (scan, check) = try message.read { (members) throws(JSONError) in
+        (scan, primarySample) = try message.read { (members) throws(JSONError) in
             (
                 try members.optional("scan", JSONFields.self).map(RowScan.init(_:)),
                 try members.optional("check", JSONFields.self).map(RowSample.init(_:))
@@ -53,7 +53,7 @@ struct WALDelivery: Sendable {
     var encoded: [UInt8] {
         var message = ControlMessage(
             "replicate",
-            ["region": region, "log": log, "scan": scan?.fields, "check": check?.fields]
+            ["region": region, "log": log, "scan": scan?.fields, "check": primarySample?.fields]
         )
         switch content {
         case .read: break
@@ -75,18 +75,18 @@ struct WALDelivery: Sendable {
 struct WALResponse: Sendable {
     var cursor: DatabaseCursor
     /// Whether the database follows the sender's log, and has everything that was sent.
-    var fits: Bool
+    var matchesLog: Bool
     /// The database engine; nil if the region takes no part in the comparison of rows, as earlier releases do not.
     var engine: String?
     var sample: RowSample?
     /// Whether statements of the application may have committed by themselves, so that the rows need a comparison.
     var hasLostTransaction = false
-    /// The error with which the database has reported corruption; it then does not fit.
+    /// The error with which the database has reported corruption; it then does not match the log.
     var corruption: String?
     /// For how long the region's writer has had requests without confirming any; nil if it is not blocked.
     var blockedMilliseconds: UInt32?
 
-    init(_ cursor: DatabaseCursor, fits: Bool) { (self.cursor, self.fits) = (cursor, fits) }
+    init(_ cursor: DatabaseCursor, matchesLog: Bool) { (self.cursor, self.matchesLog) = (cursor, matchesLog) }
 
     init(decoding bytes: [UInt8]) throws(RegionUnavailable) {
         do throws(HoldfastError) {
@@ -96,7 +96,7 @@ struct WALResponse: Sendable {
                     log: try members.required("log"),
                     position: try members.required("position")
                 )
-                var response = WALResponse(cursor, fits: try members.required("fits"))
+                var response = WALResponse(cursor, matchesLog: try members.required("fits"))
                 response.engine = try members.optional("engine")
                 response.sample = try members.optional("sample", JSONFields.self).map(RowSample.init(_:))
                 response.hasLostTransaction = try members.optional("lostTransaction") ?? false
@@ -111,7 +111,7 @@ struct WALResponse: Sendable {
 
     var encoded: [UInt8] {
         let members: JSONFields = [
-            "deployment": cursor.deployment, "log": cursor.log, "position": cursor.position, "fits": fits,
+            "deployment": cursor.deployment, "log": cursor.log, "position": cursor.position, "fits": matchesLog,
             "engine": engine, "sample": sample?.fields, "lostTransaction": hasLostTransaction ? true : nil,
             "corruption": corruption, "blockedMs": blockedMilliseconds,
         ]

@@ -12,7 +12,7 @@ final class WALWriter: RegionWorker {
     private typealias Results = [[UInt8]: WALRequest.Outcome]
 
     /// The state that the writer's loop keeps from one transaction to the next.
-    private struct Progress {
+    private struct LoopState {
         /// Whether the store is known to use write-ahead replication.
         var isStarted = false
         var fence: UInt64 = 0
@@ -33,8 +33,8 @@ final class WALWriter: RegionWorker {
     private let connection: WALConnection
     private let link: any ControllerLink
     private let logger: Logger
-    let waiting = Lock<[WALRequest]>([])
-    private let outage = LogThrottle()
+    let pendingRequests = Lock<[WALRequest]>([])
+    private let outageLogThrottle = LogThrottle()
     private let blockage = Lock(WriterBlockage())
 
     init(_ connection: WALConnection, _ link: any ControllerLink, _ logger: Logger) {
@@ -59,13 +59,13 @@ final class WALWriter: RegionWorker {
         guard let lead = try? await link.lead(), lead.region != region else {
             throw HoldfastError.cannotCommit(in: region, failure)
         }
-        fail(waiting.withLock { exchange(&$0, with: []) }, .notPrimary(region, lead), refusedAttempts: 0)
+        fail(pendingRequests.withLock { exchange(&$0, with: []) }, with: .notPrimary(region, lead), refusedAttempts: 0)
         return Lease(lead: lead, validMilliseconds: 0, againMilliseconds: 250, closing: nil, asksDrained: false)
     }
 
     /// Queues a request, and waits for its outcome.
     func submit(_ request: WALRequest, within milliseconds: Int64) async throws -> ReplicatedDatabase.Confirmation {
-        waiting.withLock { $0.append(request) }
+        pendingRequests.withLock { $0.append(request) }
         stop.wakeUps.wake(region)
         if let result = await request.result(within: milliseconds) { return try result.get() }
         let cause =
@@ -77,9 +77,9 @@ final class WALWriter: RegionWorker {
 
     func work() async {
         async let _: Void = DatabaseMonitor(connection: connection, logger: logger).run()
-        var progress = Progress()
+        var state = LoopState()
         defer {
-            for request in waiting.withLock({ exchange(&$0, with: []) }) {
+            for request in pendingRequests.withLock({ exchange(&$0, with: []) }) {
                 request.finish(.failure(HoldfastError.unconfirmed(primary: nil, "the service is shutting down")))
             }
         }
@@ -87,31 +87,31 @@ final class WALWriter: RegionWorker {
             let (version, isLast) = (stop.wakeUps.version(of: nil), stop.wakeUps.isEnded)
             var batch: [WALRequest] = []
             do {
-                if !progress.isStarted {
+                if !state.isStarted {
                     // Check that the database is usable before starting the write-ahead log, because starting it locks
                     // out the processes that still use an outbox.
-                    _ = try await connection.read()
+                    _ = try await connection.readCursor()
                     try await link.startWAL()
-                    progress.isStarted = true
+                    state.isStarted = true
                 }
-                batch = takeBatch(progress.requestsMax)
-                if !batch.isEmpty { try await commit(batch, fence: &progress.fence) }
-                progress.requestsMax = min(progress.requestsMax + progress.requestsMax / 8 + 1, Self.requestsMax)
+                batch = takeBatch(requestsMax: state.requestsMax)
+                if !batch.isEmpty { try await commit(batch, fence: &state.fence) }
+                state.requestsMax = min(state.requestsMax + state.requestsMax / 8 + 1, Self.requestsMax)
                 failure.withLock { $0 = nil }
-                if outage.end() { logger.notice("Writes reach the write-ahead log again") }
+                if outageLogThrottle.end() { logger.notice("Writes reach the write-ahead log again") }
                 guard batch.isEmpty else { continue }
                 if isLast { return }
                 await waitForRequests(after: version)
             } catch {
                 failure.withLock { $0 = error }
                 if isLast, batch.isEmpty { return }
-                await recover(from: error, batch, &progress)
+                await recover(from: error, batch: batch, state: &state)
             }
         }
     }
 
-    private func takeBatch(_ requestsMax: Int) -> [WALRequest] {
-        waiting.withLock { waiting in
+    private func takeBatch(requestsMax: Int) -> [WALRequest] {
+        pendingRequests.withLock { waiting in
             var (batch, bytes): ([WALRequest], Int) = ([], 0)
             waiting = waiting.filter { request in
                 guard batch.count < requestsMax, request.millisecondsUntilDue <= 0 else { return true }
@@ -126,7 +126,7 @@ final class WALWriter: RegionWorker {
 
     /// Returns when a request arrives, or the backoff of a postponed one ends.
     private func waitForRequests(after version: UInt64) async {
-        guard let left = waiting.withLock({ $0.map(\.millisecondsUntilDue).min() }) else {
+        guard let left = pendingRequests.withLock({ $0.map(\.millisecondsUntilDue).min() }) else {
             return await stop.wakeUps.wait(for: nil, after: version)
         }
         await stop.wakeUps.wait(for: nil, after: version, atMost: left, by: time)
@@ -249,33 +249,33 @@ final class WALWriter: RegionWorker {
     // MARK: Failures
 
     /// Fails the requests of a rolled-back transaction if a retry cannot help, and otherwise requeues them.
-    private func recover(from error: any Error, _ batch: [WALRequest], _ progress: inout Progress) async {
+    private func recover(from error: any Error, batch: [WALRequest], state: inout LoopState) async {
         let refusal = error as? HoldfastError
         // The store's refusals and outages have reports of their own, so only an error of the database counts.
         endTransaction((error as? WALTransaction.Aborted)?.kind == .transient ? .failed : .inconclusive)
         if let refusal, batch.count > 1, refusal.neverFits || refusal.code == .tooLarge {
-            progress.requestsMax = batch.count / 2
+            state.requestsMax = batch.count / 2
             return requeue(batch)
         }
         if let refusal, !batch.isEmpty, [.staleEpoch, .full, .tooLarge].contains(refusal.code) {
             // If the batches were halved, this is the request that did not fit.
-            progress.requestsMax = Self.requestsMax
-            return fail(batch, refusal, refusedAttempts: 1)
+            state.requestsMax = Self.requestsMax
+            return fail(batch, with: refusal, refusedAttempts: 1)
         }
         requeue(batch)
         if error is WALTransaction.Aborted || refusal?.code == .staleToken { return }
         // `notConfigured` means that the store was replaced by a new one, in which the write-ahead log must be started
         // again.
-        if refusal?.code == .notConfigured { progress.isStarted = false }
+        if refusal?.code == .notConfigured { state.isStarted = false }
         // The database is behind the log's head, as is usual for a new primary. Leave the connection to the replay, for
         // up to a second, so that the database can catch up.
         if let refusal, refusal.code == .replayPending, !batch.isEmpty, let head = refusal.count,
-            let applied = try? await connection.read().position.index, applied < head
+            let applied = try? await connection.readCursor().position.index, applied < head
         {
             let reached = try? await connection.wait(for: head, atMost: Self.catchUpMilliseconds)
             if reached ?? 0 >= head { return }
         }
-        if outage.admit() != nil {
+        if outageLogThrottle.admit() != nil {
             logger.warning(
                 "Writes cannot reach the write-ahead log; retrying",
                 metadata: ["holdfast.region": "\(region)", "holdfast.error": "\(error)"]
@@ -284,9 +284,11 @@ final class WALWriter: RegionWorker {
         try? await time.sleep(milliseconds: Self.retryMilliseconds)
     }
 
-    private func requeue(_ batch: [WALRequest]) { waiting.withLock { $0 = (batch + $0).filter { !$0.isAbandoned } } }
+    private func requeue(_ batch: [WALRequest]) {
+        pendingRequests.withLock { $0 = (batch + $0).filter { !$0.isAbandoned } }
+    }
 
-    private func fail(_ batch: [WALRequest], _ refusal: HoldfastError, refusedAttempts: Int) {
+    private func fail(_ batch: [WALRequest], with refusal: HoldfastError, refusedAttempts: Int) {
         let primary = refusal.code == .staleEpoch ? refusal.region : nil
         let error = primary.map { HoldfastError(code: .notLeader, message: refusal.message, region: $0) } ?? refusal
         for request in batch {

@@ -105,10 +105,10 @@ enum WALTargets {
             let contents: [WALDelivery.Content] = [
                 .read, .claim(replacing: 1, deployment: 2), .probe(cursor.position), .entries([entry, entry]),
             ]
-            var (sampled, response) = (WALDelivery(to: "eu", log: 2, .read), WALResponse(cursor, fits: true))
+            var (sampled, response) = (WALDelivery(to: "eu", log: 2, .read), WALResponse(cursor, matchesLog: true))
             let range = RowSample.Range(table: "t", after: ["n1"], checksum: "1")
-            response.sample = RowSample(position: cursor.position, from: "t", excluded: ["u"], ranges: [range])
-            (sampled.scan, sampled.check) = (RowScan(cursor: findings.cursor, milliseconds: 1), response.sample)
+            response.sample = RowSample(position: cursor.position, firstTable: "t", excluded: ["u"], ranges: [range])
+            (sampled.scan, sampled.primarySample) = (RowScan(cursor: findings.cursor, milliseconds: 1), response.sample)
             return contents.map { WALDelivery(to: "eu", log: 2, $0).encoded } + [sampled.encoded, response.encoded]
         },
         decode: { input in

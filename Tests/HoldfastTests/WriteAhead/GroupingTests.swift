@@ -176,7 +176,7 @@ import HoldfastGRDB
                 throw RolledBack()
             }
             let delivery = WALDelivery(to: "us", log: 0, .entries(group.filter(\.isAccepted).map(\.entry)))
-            try #require(try await grouped.receive(delivery).fits, context)
+            try #require(try await grouped.receive(delivery).matchesLog, context)
         }
         let alone = try connect("alone")
         for query in [

@@ -145,11 +145,11 @@ import Testing
         let connection = WALConnection("us", database.backend, time: SystemTime())
         var (pass, report) = (ComparisonPass(), ComparisonReport())
         for round in 1...20 where report.lastPass == nil {
-            let scan = RowScan(cursor: pass.cursor, milliseconds: 0, ends: pass.ends)
+            let scan = RowScan(cursor: pass.cursor, milliseconds: 0, endKeys: pass.endKeys)
             let sample = try await connection.transaction { try await $0.sample(try RowScan(scan.fields)) }
             pass.record(
                 ["us": sample],
-                like: try RowSample(sample.fields),
+                primary: try RowSample(sample.fields),
                 of: ["us"],
                 in: &report,
                 now: .init(milliseconds: 1)
@@ -173,12 +173,12 @@ import Testing
             }
             var (pass, report) = (ComparisonPass(), ComparisonReport())
             while report.lastPass == nil {
-                let scan = RowScan(cursor: pass.cursor, milliseconds: 0, ends: pass.ends)
+                let scan = RowScan(cursor: pass.cursor, milliseconds: 0, endKeys: pass.endKeys)
                 let first = try await connections[0].transaction { try await $0.sample(scan) }
-                let second = try #require(try await connections[1].transaction { try await $0.sample(like: first) })
+                let second = try #require(try await connections[1].transaction { try await $0.sample(rangesOf: first) })
                 pass.record(
                     ["us": first, "eu": second],
-                    like: first,
+                    primary: first,
                     of: ["us", "eu"],
                     in: &report,
                     now: .init(milliseconds: 1)

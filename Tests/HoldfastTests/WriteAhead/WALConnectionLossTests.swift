@@ -70,7 +70,7 @@ struct WALConnectionLossTests {
         try await until { sent.withLock { $0.count > step } }
         try await d.settle()
         // Let the probe that follows an error pass, so that the next drop hits the next write.
-        try await until { !region.database.connection.health.isDoubted }
+        try await until { !region.database.connection.health.isSuspect }
         return sent.withLock { $0 }
     }
 }

@@ -144,7 +144,7 @@ import Testing
             d.us.faults.withLock { faults in
                 faults.nextAppend = { message, link in
                     let response = try await d.us.database.connection.receive(probe)
-                    fits.withLock { $0 = response.fits }
+                    fits.withLock { $0 = response.matchesLog }
                     return try await link(message)
                 }
             }
@@ -167,7 +167,7 @@ import Testing
                             Task { try? await d.us.submit("\(name)\(n)", sql) }
                         }
                         requests.withLock { $0 = tasks }
-                        try await until { d.us.database.writer.waiting.withLock { $0.count == values.count } }
+                        try await until { d.us.database.writer.pendingRequests.withLock { $0.count == values.count } }
                         return try await link(message)
                     }
                 }

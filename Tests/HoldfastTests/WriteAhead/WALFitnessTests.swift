@@ -87,10 +87,10 @@ import Testing
         var probe = WALDelivery(to: "us", log: 0, .probe(WALPosition()))
         probe.scan = RowScan(cursor: .start, milliseconds: 0)
         let connection = region.database.connection
-        #expect(try await connection.receive(probe).sample?.ranges.first?.skipped != nil)
-        #expect(try await connection.receive(probe).fits)
+        #expect(try await connection.receive(probe).sample?.ranges.first?.skipReason != nil)
+        #expect(try await connection.receive(probe).matchesLog)
         try await connection.corruption.retest(on: connection)
-        #expect(try await !connection.receive(probe).fits)
+        #expect(try await !connection.receive(probe).matchesLog)
         region.faults.withLock {
             $0.beforeStatement = { statement, _ in
                 if statement.contains("items") { throw DatabaseConnection.Failure(message: "database is locked") }

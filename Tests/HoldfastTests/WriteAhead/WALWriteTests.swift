@@ -105,7 +105,7 @@ import Testing
                     {
                         requests.withLock { $0.append(Task { try await d.us.submit(sql, sql) }) }
                         try await until {
-                            d.us.database.writer.waiting.withLock { $0.count } == requests.withLock { $0.count }
+                            d.us.database.writer.pendingRequests.withLock { $0.count } == requests.withLock { $0.count }
                         }
                     }
                     return try await link(message)

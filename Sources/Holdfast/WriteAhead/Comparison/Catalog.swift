@@ -3,7 +3,7 @@ private import HoldfastBytes
 /// The engine-specific SQL with which the comparison finds the application's tables and reads their rows.
 protocol Catalog {
     /// Sets, for the rest of the transaction, everything that affects the text of values or the cost of a range.
-    func configure() async throws
+    func configureTransaction() async throws
 
     func tables() async throws -> [CatalogTable]
     func columns(of table: CatalogTable) async throws -> [CatalogColumn]
@@ -15,13 +15,13 @@ protocol Catalog {
     func volatileDefaults() async throws -> [(table: String, name: String, expression: String)]
 
     /// An expression for the approximate size of a value, in bytes.
-    func size(of column: String) -> String
+    func sizeExpression(of column: String) -> String
 
     /// An expression that encodes a value of a key as one word of ASCII, in which form it travels between regions.
-    func encoded(_ column: String) -> String
+    func encodingExpression(for column: String) -> String
 
     /// Decodes a value of a key into a safe SQL expression, and a text for operators; nil if it is malformed.
-    func decode(_ word: String) -> (sql: String, text: String)?
+    func decodeKeyValue(_ word: String) -> (sql: String, text: String)?
 
     /// The number and the checksum of the rows that `source` selects, whatever their physical order.
     func checksum(of columns: [String], in source: String) async throws -> (rows: UInt32, checksum: String)
@@ -37,8 +37,8 @@ struct CatalogTable {
 
 struct CatalogColumn {
     let name: String
-    /// The column's place in the primary key, counted from 1; 0 for other columns.
-    let keyPlace: Int
+    /// The column's position in the primary key, counted from 1; 0 for other columns.
+    let keyOrdinal: Int
     let collation: String
     /// Whether the column is in the primary key and can be NULL nevertheless, which only SQLite allows.
     let isNullableKey: Bool
@@ -46,8 +46,8 @@ struct CatalogColumn {
     /// Decodes a row with these four fields.
     init?(_ row: String) {
         let fields = SQLDialect.fields(row)
-        guard fields.count == 4, let keyPlace = Int(fields[1]) else { return nil }
-        (name, self.keyPlace, collation, isNullableKey) = (fields[0], keyPlace, fields[2], fields[3] == "1")
+        guard fields.count == 4, let keyOrdinal = Int(fields[1]) else { return nil }
+        (name, self.keyOrdinal, collation, isNullableKey) = (fields[0], keyOrdinal, fields[2], fields[3] == "1")
     }
 }
 

@@ -10,8 +10,8 @@ struct ComparisonPass: Sendable {
 
     private struct Table: Sendable {
         var differences: [Difference] = []
-        /// The regions for which a range has had no verdict.
-        var unjudged: Set<RegionID> = []
+        /// The regions for which a range could not be compared.
+        var uncomparedRegions: Set<RegionID> = []
         var skipped: String?
     }
 
@@ -19,61 +19,63 @@ struct ComparisonPass: Sendable {
     private static let rangesMax = 3
 
     private(set) var cursor: ComparisonReport.Cursor
-    /// The ``RowSample/ends`` of the primary's last sample.
-    private(set) var ends: [[String]] = []
+    /// The ``RowSample/endKeys`` of the primary's last sample.
+    private(set) var endKeys: [[String]] = []
     /// The number of the operator's last request when the pass began, if it runs without pauses; otherwise nil.
-    let urgentFor: UInt64?
+    let urgentRequest: UInt64?
     /// False for a pass that continues the work of another process, and so has not seen all rows.
-    private let isWhole: Bool
+    private let coversAllRows: Bool
     private var rows: UInt64 = 0
     private var tables: [String: Table] = [:]
     /// The regions that have missed a sample.
-    private var missed: Set<RegionID> = []
+    private var missedRegions: Set<RegionID> = []
 
-    init(from cursor: ComparisonReport.Cursor = .start, urgentFor request: UInt64? = nil) {
-        (self.cursor, urgentFor, isWhole) = (cursor, request, cursor == .start)
+    init(from cursor: ComparisonReport.Cursor = .start, urgentRequest request: UInt64? = nil) {
+        (self.cursor, urgentRequest, coversAllRows) = (cursor, request, cursor == .start)
     }
 
     /// Records samples of the same ranges, including the primary's, and begins the next pass after the last table.
     mutating func record(
         _ samples: [RegionID: RowSample],
-        like primary: RowSample,
+        primary: RowSample,
         of regions: Set<RegionID>,
         in report: inout ComparisonReport,
         now: Timestamp
     ) {
-        missed.formUnion(samples.count > 1 ? regions.subtracting(samples.keys) : regions)
+        missedRegions.formUnion(samples.count > 1 ? regions.subtracting(samples.keys) : regions)
         for (index, range) in primary.ranges.enumerated() {
             let ranges = samples.compactMapValues { $0.ranges.dropFirst(index).first }
-            var table = tables[range.table] ?? Table(unjudged: range.after == nil ? [] : regions)
-            let reasons = ranges.compactMap { region, range in range.skipped.map { "in \(region), \($0)" } }
-            table.skipped = range.skipped ?? reasons.min() ?? table.skipped
+            var table = tables[range.table] ?? Table(uncomparedRegions: range.after == nil ? [] : regions)
+            let reasons = ranges.compactMap { region, range in range.skipReason.map { "in \(region), \($0)" } }
+            table.skipped = range.skipReason ?? reasons.min() ?? table.skipped
             tables[range.table] = table
-            judge(range, by: ranges.compactMapValues(\.checksum), regions, &report)
-            Self.noteUnreadable(range.table, ranges, of: regions, in: &report)
+            compare(range, checksums: ranges.compactMapValues(\.checksum), regions: regions, report: &report)
+            Self.reportUnreadable(range.table, ranges, of: regions, in: &report)
             rows += UInt64(range.rows)
         }
         for name in Set(samples.values.flatMap(\.extraTables)).sorted() {
-            let checksums = samples.mapValues { $0.extraTables.contains(name) ? "present" : RowSample.Range.absent }
-            judge(RowSample.Range(table: name), by: checksums, regions, &report)
+            let checksums = samples.mapValues {
+                $0.extraTables.contains(name) ? "present" : RowSample.Range.missingTableChecksum
+            }
+            compare(RowSample.Range(table: name), checksums: checksums, regions: regions, report: &report)
         }
-        if let next = primary.next { (cursor, ends) = (next, primary.ends) } else { finish(&report, now: now) }
+        if let next = primary.next { (cursor, endKeys) = (next, primary.endKeys) } else { finish(&report, now: now) }
         (report.cursor, report.rows) = (cursor, rows)
         report.normalise()
     }
 
     /// Reports a region that alone cannot read a range, which is how damage looks that the database does not recognise.
-    private static func noteUnreadable(
+    private static func reportUnreadable(
         _ table: String,
         _ ranges: [RegionID: RowSample.Range],
         of regions: Set<RegionID>,
         in report: inout ComparisonReport
     ) {
-        let (failed, others) = (ranges.filter(\.value.isUnreadable), ranges.filter { $0.value.skipped == nil }.keys)
+        let (failed, others) = (ranges.filter(\.value.isUnreadable), ranges.filter { $0.value.skipReason == nil }.keys)
         guard failed.count == 1, let (region, range) = failed.first, others.count == regions.count - 1,
             !report.differences.contains(where: { $0.region == region && $0.table == table })
         else { return }
-        let place = "only this region cannot read it: \(range.skipped ?? "")"
+        let place = "only this region cannot read it: \(range.skipReason ?? "")"
         report.differences.append(
             Difference(
                 region: region,
@@ -85,11 +87,11 @@ struct ComparisonPass: Sendable {
         )
     }
 
-    private mutating func judge(
+    private mutating func compare(
         _ range: RowSample.Range,
-        by checksums: [RegionID: String],
-        _ regions: Set<RegionID>,
-        _ report: inout ComparisonReport
+        checksums: [RegionID: String],
+        regions: Set<RegionID>,
+        report: inout ComparisonReport
     ) {
         var table = tables[range.table] ?? Table()
         defer { tables[range.table] = table }
@@ -99,15 +101,15 @@ struct ComparisonPass: Sendable {
         // While too few regions respond for a majority, an earlier vote stands.
         let trusted = Set(checksums.filter { !outvoted.contains($0.key) }.values)
         let correct = majority ?? (trusted.count == 1 ? trusted.first : nil)
-        let judged = checksums.count > 1 && (majority != nil || !trusted.isEmpty) ? checksums : [:]
-        table.unjudged.formUnion(regions.subtracting(judged.keys))
-        for (region, checksum) in judged where checksum != correct {
-            let others = judged.filter { $0.value != checksum }
+        let compared = checksums.count > 1 && (majority != nil || !trusted.isEmpty) ? checksums : [:]
+        table.uncomparedRegions.formUnion(regions.subtracting(compared.keys))
+        for (region, checksum) in compared where checksum != correct {
+            let others = compared.filter { $0.value != checksum }
             let difference = Difference(
                 region: region,
                 others: others.keys.sorted(),
                 table: range.table,
-                range: Self.place(of: range, checksum, Array(others.values)),
+                range: Self.describeDifference(in: range, checksum: checksum, others: Array(others.values)),
                 isOutvoted: correct != nil || outvoted.contains(region)
             )
             func isAlike(_ other: Difference) -> Bool {
@@ -119,25 +121,27 @@ struct ComparisonPass: Sendable {
             }
         }
         guard range.through == nil else { return }
-        report.differences.removeAll { $0.table == range.table && !table.unjudged.contains($0.region) }
-        report.differences += table.differences.filter { !table.unjudged.contains($0.region) }
+        report.differences.removeAll { $0.table == range.table && !table.uncomparedRegions.contains($0.region) }
+        report.differences += table.differences.filter { !table.uncomparedRegions.contains($0.region) }
         report.skipped[range.table] = table.skipped
     }
 
-    private static func place(of range: RowSample.Range, _ checksum: String, _ others: [String]) -> String {
-        if checksum == RowSample.Range.absent { return "the table is missing" }
-        if others.allSatisfy({ $0 == RowSample.Range.absent }) { return "the others lack the table" }
-        let isReshaped = [[checksum], others].contains { $0.allSatisfy { $0.hasPrefix(RowSample.Range.otherShape) } }
+    private static func describeDifference(in range: RowSample.Range, checksum: String, others: [String]) -> String {
+        if checksum == RowSample.Range.missingTableChecksum { return "the table is missing" }
+        if others.allSatisfy({ $0 == RowSample.Range.missingTableChecksum }) { return "the others lack the table" }
+        let isReshaped = [[checksum], others].contains {
+            $0.allSatisfy { $0.hasPrefix(RowSample.Range.schemaMismatchPrefix) }
+        }
         return isReshaped ? "its columns or its primary key" : range.text
     }
 
     private mutating func finish(_ report: inout ComparisonReport, now: Timestamp) {
-        if isWhole {
+        if coversAllRows {
             // These tables have been dropped or excluded.
-            report.differences.removeAll { tables[$0.table] == nil && !missed.contains($0.region) }
+            report.differences.removeAll { tables[$0.table] == nil && !missedRegions.contains($0.region) }
             report.skipped = report.skipped.filter { tables[$0.key] != nil }
-            report.lastPass = ComparisonReport.Pass(finished: now, rows: rows, missed: missed.sorted())
-            report.verified = urgentFor ?? report.verified
+            report.lastPass = ComparisonReport.Pass(finished: now, rows: rows, missed: missedRegions.sorted())
+            report.verified = urgentRequest ?? report.verified
         }
         self = ComparisonPass()
     }

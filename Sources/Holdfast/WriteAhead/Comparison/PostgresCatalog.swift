@@ -14,7 +14,7 @@ struct PostgresCatalog: Catalog {
     ]
 
     /// The application's tables, without unlogged ones, those of extensions, and schemas that follow another log.
-    private static let tables = """
+    private static let tablesQuery = """
         SELECT c.oid, format('%I.%I', nspname, c.relname) AS quoted,
             CASE c.relnamespace WHEN own.relnamespace THEN '' ELSE nspname || '.' END || c.relname AS name
         FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = c.relnamespace, pg_class AS own
@@ -24,14 +24,14 @@ struct PostgresCatalog: Catalog {
         AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = c.tableoid AND objid = c.oid AND deptype = 'e')
         """
 
-    func configure() async throws {
+    func configureTransaction() async throws {
         _ = try await query(
             "SELECT " + Self.settings.map { "set_config('\($0)', '\($1)', true)" }.joined(separator: " || ")
         )
     }
 
     func tables() async throws -> [CatalogTable] {
-        try await query("SELECT \(SQLDialect.postgres.joined("name", "quoted")) FROM (\(Self.tables)) AS t")
+        try await query("SELECT \(SQLDialect.postgres.joined("name", "quoted")) FROM (\(Self.tablesQuery)) AS t")
             .map(SQLDialect.fields).filter { $0.count == 2 }.map { CatalogTable(name: $0[0], sql: "ONLY " + $0[1]) }
     }
 
@@ -59,13 +59,13 @@ struct PostgresCatalog: Catalog {
 
     func volatileDefaults() async throws -> [(table: String, name: String, expression: String)] {
         // Reading a default needs a lock on its table, for which the region's writes must not wait.
-        try await configure()
+        try await configureTransaction()
         let functions =
             "nextval|now|timeofday|(clock|statement|transaction)_timestamp|random[a-z_]*|uuid[a-z_]*v[147][a-z]*"
         let expression = "coalesce(pg_get_expr(adbin, adrelid), 'GENERATED AS IDENTITY')"
         return try await query(
             """
-            SELECT \(SQLDialect.postgres.joined("t.name", "attname", expression)) FROM (\(Self.tables)) AS t
+            SELECT \(SQLDialect.postgres.joined("t.name", "attname", expression)) FROM (\(Self.tablesQuery)) AS t
             JOIN pg_attribute ON attrelid = t.oid LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
             WHERE NOT attisdropped
             AND (attidentity <> '' OR pg_get_expr(adbin, adrelid) ~ '(\(functions))[(]|CURRENT_(DATE|TIME)|LOCALTIME')
@@ -73,11 +73,13 @@ struct PostgresCatalog: Catalog {
         ).map(SQLDialect.fields).filter { $0.count == 3 }.map { ($0[0], $0[1], $0[2]) }
     }
 
-    func size(of column: String) -> String { "pg_column_size(\(column))" }
+    func sizeExpression(of column: String) -> String { "pg_column_size(\(column))" }
 
-    func encoded(_ column: String) -> String { "'t' || encode(convert_to(CAST(\(column) AS TEXT), 'UTF8'), 'hex')" }
+    func encodingExpression(for column: String) -> String {
+        "'t' || encode(convert_to(CAST(\(column) AS TEXT), 'UTF8'), 'hex')"
+    }
 
-    func decode(_ word: String) -> (sql: String, text: String)? {
+    func decodeKeyValue(_ word: String) -> (sql: String, text: String)? {
         // A literal without a type takes that of the column with which it is compared.
         text(hexadecimal: word.dropFirst()).map { (SQLDialect.postgres.literal($0), Int64($0) == nil ? "'\($0)'" : $0) }
     }

@@ -39,14 +39,16 @@ struct RowComparison {
                 target.commandVersion >= FailoverCommand.rowComparisonVersion
             {
                 // The replays report the errors of the store, and the next step tries again.
-                isUrgent = (try? await target.consumers.samples.turn.with { try await comparison.step() }) ?? false
+                isUrgent =
+                    (try? await target.consumers.samples.roundLock.with { try await comparison.compareNextSample() })
+                    ?? false
             }
             if !isUrgent { try? await comparison.time.sleep(milliseconds: 200) }
         }
     }
 
     /// Compares one sample if it is due; returns whether the next one is due at once.
-    private mutating func step() async throws -> Bool {
+    private mutating func compareNextSample() async throws -> Bool {
         let (wal, stored, queues) = try await target.read { (view) throws(HoldfastError) in
             (
                 try view.wal(), try view.superblock.comparisonReport(),
@@ -63,10 +65,10 @@ struct RowComparison {
         report.differences.removeAll {
             !regions.contains($0.region) || peers[$0.region].map { $0.engine == nil } == true
         }
-        report.uncompared = obstacles(queues, peers)
+        report.uncompared = exclusionReasons(queues, peers)
         let others = regions.subtracting(report.uncompared.keys).subtracting([replay.region])
         if !others.isEmpty {
-            let samples = await collect(pass, from: others, log: wal.id)
+            let samples = await collectSamples(for: pass, from: others, log: wal.id)
             let silent = others.subtracting(samples.keys)
             attempts = silent.isEmpty ? 0 : attempts + 1
             guard !replay.isEnding, !(1..<Self.attemptsMax).contains(attempts) else { return false }
@@ -74,13 +76,13 @@ struct RowComparison {
                 report.uncompared[region] = "the checksums at the primary's position have not arrived"
             }
             if let primary = samples[replay.region] {
-                pass.record(samples, like: primary, of: regions, in: &report, now: target.now)
+                pass.record(samples, primary: primary, of: regions, in: &report, now: target.now)
                 let pause = Self.pauseFactor * Int64(samples.values.map(\.milliseconds).max() ?? 0)
                 let bounded = min(max(pause, Self.pauseMilliseconds.lowerBound), Self.pauseMilliseconds.upperBound)
-                nextSample = pass.urgentFor == nil ? Deadline(after: bounded, on: time) : nil
+                nextSample = pass.urgentRequest == nil ? Deadline(after: bounded, on: time) : nil
             }
         }
-        try await save(report, over: stored, isUrgent: pass.urgentFor != nil)
+        try await save(report, over: stored, isUrgent: pass.urgentRequest != nil)
         exchange.pass.withLock { $0 = pass }
         return nextSample == nil
     }
@@ -89,18 +91,20 @@ struct RowComparison {
     private mutating func currentPass(_ report: ComparisonReport) -> ComparisonPass {
         var pass = exchange.pass.withLock { $0 } ?? ComparisonPass(from: report.cursor)
         // An urgent pass is never restarted, so that repeated requests cannot keep it from ending.
-        guard pass.urgentFor == nil,
-            exchange.isUrgent.withLock({ Swift.exchange(&$0, with: false) }) || report.requested > report.verified
+        guard pass.urgentRequest == nil,
+            exchange.needsUrgentPass.withLock({ Swift.exchange(&$0, with: false) })
+                || report.requested > report.verified
         else { return pass }
-        (pass, nextSample) = (ComparisonPass(urgentFor: report.requested), nil)
+        (pass, nextSample) = (ComparisonPass(urgentRequest: report.requested), nil)
         exchange.pass.withLock { $0 = pass }
         return pass
     }
 
     /// The regions that cannot be compared now, with the reasons.
-    private func obstacles(_ queues: [QueueStatistics], _ peers: [RegionID: SampleExchange.Peer]) -> [RegionID: String]
+    private func exclusionReasons(_ queues: [QueueStatistics], _ peers: [RegionID: SampleExchange.Peer]) -> [RegionID:
+        String]
     {
-        func obstacle(_ queue: QueueStatistics) -> String? {
+        func exclusionReason(_ queue: QueueStatistics) -> String? {
             if queue.needsResync { return "needs a resync" }
             if queue.isPaused { return "has a paused replay" }
             guard let peer = peers[queue.region] else { return "does not accept deliveries" }
@@ -109,18 +113,19 @@ struct RowComparison {
             let engine = peers[replay.region]?.engine ?? peer.engine
             return peer.engine == engine ? nil : "has another database engine or encoding than the primary"
         }
-        let general = queues.first { $0.region == replay.region }.flatMap(obstacle).map { "the primary \($0)" }
+        let general = queues.first { $0.region == replay.region }.flatMap(exclusionReason).map { "the primary \($0)" }
         var reasons: [RegionID: String] = [:]
-        for queue in queues { reasons[queue.region] = obstacle(queue).map { "it \($0)" } ?? general }
+        for queue in queues { reasons[queue.region] = exclusionReason(queue).map { "it \($0)" } ?? general }
         if reasons.count == queues.count - 1 { reasons[replay.region] = "no other region can be compared" }
         return reasons
     }
 
-    private func collect(_ pass: ComparisonPass, from others: Set<RegionID>, log: UInt64) async -> [RegionID: RowSample]
+    private func collectSamples(for pass: ComparisonPass, from others: Set<RegionID>, log: UInt64) async -> [RegionID:
+        RowSample]
     {
         var request = WALDelivery(to: replay.region, log: log, .read)
-        let milliseconds = pass.urgentFor == nil ? Self.sampleMilliseconds : Self.urgentSampleMilliseconds
-        request.scan = RowScan(cursor: pass.cursor, milliseconds: milliseconds, ends: pass.ends)
+        let milliseconds = pass.urgentRequest == nil ? Self.sampleMilliseconds : Self.urgentSampleMilliseconds
+        request.scan = RowScan(cursor: pass.cursor, milliseconds: milliseconds, endKeys: pass.endKeys)
         let samples = await exchange.collect(from: others, waking: target.signal, by: time) {
             try? await replay.exchange(request)?.sample
         }
@@ -129,13 +134,13 @@ struct RowComparison {
 
     /// Stores new findings at once, and mere progress rarely, because on replicas each command costs a Raft entry.
     private mutating func save(_ report: ComparisonReport, over stored: ComparisonReport, isUrgent: Bool) async throws {
-        let isNews =
+        let hasNewFindings =
             (report.differences, report.uncompared, report.skipped) != (
                 stored.differences, stored.uncompared, stored.skipped
             )
             || report.verified != stored.verified || report.lastPass?.missed != stored.lastPass?.missed
         let isDue = sinceSave.map { $0.milliseconds >= (isUrgent ? 500 : 60_000) } ?? true
-        guard isNews || report != stored && isDue else { return }
+        guard hasNewFindings || report != stored && isDue else { return }
         try await target.execute(.wal(.compared(report)))
         sinceSave = Stopwatch(time)
         var known = Set(stored.differences.map { [$0.region.rawValue, $0.table] })

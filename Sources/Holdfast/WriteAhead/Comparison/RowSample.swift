@@ -6,8 +6,8 @@ struct RowScan: Sendable {
     var cursor: ComparisonReport.Cursor
     /// The primary begins no further range after this time.
     var milliseconds: Int64
-    /// The ``RowSample/ends`` of the previous sample.
-    var ends: [[String]] = []
+    /// The ``RowSample/endKeys`` of the previous sample.
+    var endKeys: [[String]] = []
 }
 
 /// The checksums of consecutive ranges of rows in one database, at one position of the log.
@@ -20,33 +20,31 @@ struct RowSample: Sendable {
         /// The primary key after which the range begins, and its last one; nil for the start or the end of the table.
         var after, through: [String]?
         /// A hash of the table's columns and key.
-        var shape = ""
+        var schemaHash = ""
         /// A hash of the key's collations; if it differs, the same bounds select other rows.
-        var collation = ""
+        var collationHash = ""
         var rows: UInt32 = 0
         /// The range as text for operators.
         var text = ""
         /// The checksum; nil if the range was skipped.
         var checksum: String?
-        /// Why the range was skipped.
-        var skipped: String?
+        var skipReason: String?
         /// Whether it was skipped for an error of the database, other than a lock or a timeout.
         var isUnreadable = false
 
         /// The checksums of a database that lacks the table, and the prefix for one whose table has other columns.
-        static let (absent, otherShape) = ("absent", "shape:")
+        static let (missingTableChecksum, schemaMismatchPrefix) = ("absent", "shape:")
     }
 
     var position: WALPosition
-    /// The table name at which the sample begins.
-    var from: String
+    var firstTable: String
     /// Where the next sample begins; nil after the last table.
     var next: ComparisonReport.Cursor?
     /// The keys beyond which the pass leaves the rows of the next table to the following pass.
-    var ends: [[String]] = []
+    var endKeys: [[String]] = []
     var excluded: [String]
     var ranges: [Range] = []
-    /// The tables between ``from`` and ``next`` that the primary lacks.
+    /// The tables between ``firstTable`` and ``next`` that the primary lacks.
     var extraTables: [String] = []
     /// How long the sample has occupied the connection.
     var milliseconds: UInt32 = 0
@@ -63,19 +61,20 @@ extension ComparisonReport.Cursor {
 }
 
 extension RowScan {
-    var fields: JSONFields { ["from": cursor.fields, "ms": milliseconds, "ends": ends] }
+    var fields: JSONFields { ["from": cursor.fields, "ms": milliseconds, "ends": endKeys] }
 
     init(_ fields: JSONFields) throws(JSONError) {
         (cursor, milliseconds) = (try ComparisonReport.Cursor(try fields.required("from")), try fields.required("ms"))
-        ends = try fields.optional("ends") ?? []
+        endKeys = try fields.optional("ends") ?? []
     }
 }
 
 extension RowSample.Range {
     fileprivate var fields: JSONFields {
         [
-            "table": table, "after": after, "through": through, "shape": shape, "collation": collation, "rows": rows,
-            "text": text, "checksum": checksum, "skipped": skipped, "unreadable": isUnreadable ? true : nil as Bool?,
+            "table": table, "after": after, "through": through, "shape": schemaHash, "collation": collationHash,
+            "rows": rows,
+            "text": text, "checksum": checksum, "skipped": skipReason, "unreadable": isUnreadable ? true : nil as Bool?,
         ]
     }
 
@@ -84,8 +83,8 @@ extension RowSample.Range {
     fileprivate init(_ fields: JSONFields) throws(JSONError) {
         (table, text, rows) = (try fields.required("table"), try fields.required("text"), try fields.required("rows"))
         (after, through) = (try fields.optional("after"), try fields.optional("through"))
-        (shape, collation) = (try fields.required("shape"), try fields.required("collation"))
-        (checksum, skipped) = (try fields.optional("checksum"), try fields.optional("skipped"))
+        (schemaHash, collationHash) = (try fields.required("shape"), try fields.required("collation"))
+        (checksum, skipReason) = (try fields.optional("checksum"), try fields.optional("skipped"))
         isUnreadable = try fields.optional("unreadable") ?? false
     }
 }
@@ -93,16 +92,16 @@ extension RowSample.Range {
 extension RowSample {
     var fields: JSONFields {
         [
-            "position": position, "from": from, "next": next?.fields, "excluded": excluded,
-            "ranges": ranges.map(\.fields), "extraTables": extraTables, "ms": milliseconds, "ends": ends,
+            "position": position, "from": firstTable, "next": next?.fields, "excluded": excluded,
+            "ranges": ranges.map(\.fields), "extraTables": extraTables, "ms": milliseconds, "ends": endKeys,
         ]
     }
 
     init(_ fields: JSONFields) throws(JSONError) {
-        (position, from) = (try fields.required("position"), try fields.required("from"))
+        (position, firstTable) = (try fields.required("position"), try fields.required("from"))
         (excluded, extraTables) = (try fields.required("excluded"), try fields.required("extraTables"))
         next = try fields.optional("next", JSONFields.self).map(ComparisonReport.Cursor.init(_:))
         ranges = try fields.required("ranges", [JSONFields].self).map(Range.init(_:))
-        (milliseconds, ends) = (try fields.required("ms"), try fields.optional("ends") ?? [])
+        (milliseconds, endKeys) = (try fields.required("ms"), try fields.optional("ends") ?? [])
     }
 }

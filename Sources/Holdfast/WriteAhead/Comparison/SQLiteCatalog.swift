@@ -2,18 +2,18 @@
 struct SQLiteCatalog: Catalog {
     let query: RegionService.Query
 
-    private static let isVirtual = "sql LIKE 'CREATE VIRTUAL TABLE%'"
+    private static let isVirtualCondition = "sql LIKE 'CREATE VIRTUAL TABLE%'"
     /// The shadow tables of full-text and R-tree indexes depend on how the writes were grouped into transactions.
     private static let shadowSuffixes = [
         "config", "data", "docsize", "idx", "segdir", "segments", "stat", "node", "parent", "rowid",
     ]
 
-    func configure() {}
+    func configureTransaction() {}
 
     func tables() async throws -> [CatalogTable] {
         let tables = try await query(
             """
-            SELECT (\(Self.isVirtual)) || name FROM sqlite_master
+            SELECT (\(Self.isVirtualCondition)) || name FROM sqlite_master
             WHERE type = 'table' AND name NOT GLOB 'sqlite_*' AND name NOT GLOB 'holdfast_*'
             """
         ).map { row in
@@ -48,22 +48,22 @@ struct SQLiteCatalog: Catalog {
             """
             SELECT \(SQLDialect.sqlite.joined("owner.name", "field.name", "dflt_value"))
             FROM sqlite_master AS owner, pragma_table_info(owner.name) AS field
-            WHERE owner.type = 'table' AND NOT \(Self.isVirtual) AND dflt_value NOT LIKE '''%'''
+            WHERE owner.type = 'table' AND NOT \(Self.isVirtualCondition) AND dflt_value NOT LIKE '''%'''
             AND dflt_value NOT LIKE 'json%()' AND (\(patterns.map { "dflt_value LIKE '\($0)'" }.joined(separator: " OR ")))
             """
         ).map(SQLDialect.fields).filter { $0.count == 3 }.map { ($0[0], $0[1], $0[2]) }
     }
 
-    func size(of column: String) -> String { "length(\(column))" }
+    func sizeExpression(of column: String) -> String { "length(\(column))" }
 
-    func encoded(_ column: String) -> String {
+    func encodingExpression(for column: String) -> String {
         """
         CASE typeof(\(column)) WHEN 'text' THEN 't' || hex(\(column)) WHEN 'blob' THEN 'b' || hex(\(column))
         ELSE 'n' || quote(\(column)) END
         """
     }
 
-    func decode(_ word: String) -> (sql: String, text: String)? {
+    func decodeKeyValue(_ word: String) -> (sql: String, text: String)? {
         let value = String(word.dropFirst())
         switch word.first {
         // Unlike a CAST, a concatenation gives the text no affinity, which would convert the column's values.

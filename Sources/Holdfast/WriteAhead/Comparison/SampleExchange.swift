@@ -15,7 +15,7 @@ final class SampleExchange: Sendable {
     }
 
     /// A sample for a region, and the number of its round.
-    typealias Check = (round: UInt64, sample: RowSample)
+    typealias PendingSample = (round: UInt64, sample: RowSample)
 
     private struct State: Sendable {
         var peers: [RegionID: Peer] = [:]
@@ -31,9 +31,9 @@ final class SampleExchange: Sendable {
     private static let responseMilliseconds: Int64 = 15_000
 
     /// Whether a region has lost a transaction since the last urgent pass began.
-    let isUrgent = Lock(false)
+    let needsUrgentPass = Lock(false)
     /// Keeps the rounds of an old and a new primary apart.
-    let turn = AsyncSemaphore(1)
+    let roundLock = AsyncSemaphore(1)
     /// The pass in progress, which continues after a failover.
     let pass = Lock<ComparisonPass?>(nil)
     private let state = Lock(State())
@@ -61,14 +61,13 @@ final class SampleExchange: Sendable {
         return (sample, state.withLock { $0.responses })
     }
 
-    /// Returns once entries may be delivered to a region.
-    func waitOutHold(of region: RegionID, by time: any TimeSource) async {
+    func waitUntilDeliveryAllowed(to region: RegionID, by time: any TimeSource) async {
         guard let deadline = state.withLock({ $0.holdsUntil }) else { return }
         await wait(until: deadline, by: time) { $0.sample != nil || !$0.awaited.contains(region) }
     }
 
     /// The sample to send with a message that takes a region to a log index; nil if none is due.
-    func check(for region: RegionID, reaching index: UInt64) -> Check? {
+    func pendingSample(for region: RegionID, reaching index: UInt64) -> PendingSample? {
         state.withLock { state in
             guard let sample = state.sample, state.awaited.contains(region), sample.position.index <= index else {
                 return nil
@@ -78,17 +77,18 @@ final class SampleExchange: Sendable {
     }
 
     /// Records the outcome of any exchange with a region; `response` is nil if it has failed.
-    func note(_ response: WALResponse?, from region: RegionID, to check: Check?) {
-        if response?.hasLostTransaction == true { isUrgent.withLock { $0 = true } }
-        let isAnswer = state.withLock { state in
-            state.peers[region] = response?.fits == true ? Peer(engine: response?.engine) : nil
-            guard check?.round == state.round || state.peers[region] == nil, state.awaited.remove(region) != nil else {
+    func record(_ response: WALResponse?, from region: RegionID, for pending: PendingSample?) {
+        if response?.hasLostTransaction == true { needsUrgentPass.withLock { $0 = true } }
+        let wasAwaited = state.withLock { state in
+            state.peers[region] = response?.matchesLog == true ? Peer(engine: response?.engine) : nil
+            guard pending?.round == state.round || state.peers[region] == nil, state.awaited.remove(region) != nil
+            else {
                 return false
             }
-            if check?.round == state.round { state.responses[region] = response?.sample }
+            if pending?.round == state.round { state.responses[region] = response?.sample }
             return true
         }
-        if isAnswer { changes.wakeAll() }
+        if wasAwaited { changes.wakeAll() }
     }
 
     private func update(_ body: (inout State) -> Void) {

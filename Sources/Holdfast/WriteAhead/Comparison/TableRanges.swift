@@ -9,7 +9,8 @@ struct TableRanges {
     ///
     /// So is a table whose ranges no index can read, because each of them takes a scan of all rows.
     private static let keylessFactor = 10
-    private static let tooLarge = "at least \(rowsMax * keylessFactor) rows or \((bytesMax * keylessFactor) >> 20) MiB"
+    private static let sizeLimitText =
+        "at least \(rowsMax * keylessFactor) rows or \((bytesMax * keylessFactor) >> 20) MiB"
     private static let encodedKeyBytesMax = 8 << 10
 
     private let transaction: WALTransaction
@@ -23,25 +24,27 @@ struct TableRanges {
         let all = try await transaction.catalog.columns(of: table)
         let names = all.map(\.name).filter { !excluded.contains("\(table.name).\($0)") }
         guard !names.isEmpty else { throw Skipped(description: "it has no column to compare") }
-        let key = all.filter { $0.keyPlace > 0 }.sorted { $0.keyPlace < $1.keyPlace }
+        let key = all.filter { $0.keyOrdinal > 0 }.sorted { $0.keyOrdinal < $1.keyOrdinal }
         (self.transaction, self.table, columns) = (transaction, table, names.sorted().map(SQLDialect.identifier))
         self.key = key.allSatisfy { names.contains($0.name) } ? key : []
         guard !self.key.isEmpty, await !catalog.hasIndex(on: table, orderedBy: keyList),
-            try await lastRow(of: "1 = 1", key: [], factor: Self.keylessFactor) != nil
+            try await keyAtSizeLimit(where: "1 = 1", key: [], factor: Self.keylessFactor) != nil
         else { return }
-        throw Skipped(description: "no index has the ascending order of its primary key, and it has \(Self.tooLarge)")
+        throw Skipped(
+            description: "no index has the ascending order of its primary key, and it has \(Self.sizeLimitText)"
+        )
     }
 
     private var catalog: any Catalog { transaction.catalog }
     private var keyColumns: [String] { key.map { SQLDialect.identifier($0.name) } }
     private var keyList: String { keyColumns.joined(separator: ", ") }
-    private var ordered: String { key.isEmpty ? "" : "ORDER BY \(keyList)" }
-    private var shape: String { catalog.hash(columns.joined(separator: ", ") + ordered) }
+    private var orderByClause: String { key.isEmpty ? "" : "ORDER BY \(keyList)" }
+    private var schemaHash: String { catalog.hash(columns.joined(separator: ", ") + orderByClause) }
     /// A hash of what decides which rows lie between two bounds.
     ///
     /// Earlier releases put all rows with NULL in their key into the first range. Where that can select other rows, the
     /// hash differs from theirs, so that both sides skip the table instead of reporting a difference.
-    private var collation: String {
+    private var collationHash: String {
         let nulls = key.dropFirst().contains(where: \.isNullableKey) ? ["nulls in order"] : []
         return catalog.hash((key.map(\.collation) + nulls).joined(separator: " "))
     }
@@ -53,24 +56,24 @@ struct TableRanges {
         // A migration may have changed the key since the previous range.
         var range = RowSample.Range(table: table.name, after: after?.count == key.count ? after : nil)
         let factor = key.isEmpty ? Self.keylessFactor : 1
-        if let last = try await lastRow(of: try condition(range), key: keyColumns, factor: factor) {
-            guard !key.isEmpty else { throw Skipped(description: "it has no primary key, and \(Self.tooLarge)") }
+        if let last = try await keyAtSizeLimit(where: try condition(range), key: keyColumns, factor: factor) {
+            guard !key.isEmpty else { throw Skipped(description: "it has no primary key, and \(Self.sizeLimitText)") }
             guard last.utf8.count <= Self.encodedKeyBytesMax else { throw Skipped(description: "a key is too long") }
             range.through = last.split(separator: " ").map(String.init)
         }
-        (range.shape, range.collation, range.text) = (shape, collation, try text(range))
+        (range.schemaHash, range.collationHash, range.text) = (schemaHash, collationHash, try describe(range))
         let found = try await checksum(range, rowsMax: Self.rowsMax * factor)
         (range.rows, range.checksum) = (found.rows, found.checksum)
         return range
     }
 
     /// The encoded key of the row at which the rows that meet a condition reach `factor` times a limit of a range.
-    private func lastRow(of condition: String, key: [String], factor: Int) async throws -> String? {
+    private func keyAtSizeLimit(where condition: String, key: [String], factor: Int) async throws -> String? {
         let (rows, bytes, list) = (Self.rowsMax * factor, Self.bytesMax * factor, key.joined(separator: ", "))
-        let size = columns.map { "coalesce(\(catalog.size(of: $0)), 0)" }.joined(separator: " + ")
+        let size = columns.map { "coalesce(\(catalog.sizeExpression(of: $0)), 0)" }.joined(separator: " + ")
         return try await transaction.connection.inspect(
             """
-            SELECT \(encoded(key)) FROM (
+            SELECT \(encodingExpression(for: key)) FROM (
                 SELECT \(key.isEmpty ? "1" : list), count(*) OVER prefix AS holdfast_rows,
                     sum(\(size)) OVER prefix AS holdfast_bytes
                 FROM \(table.sql) WHERE \(condition)
@@ -80,14 +83,14 @@ struct TableRanges {
         ).first
     }
 
-    private func encoded(_ key: [String]) -> String {
-        (["''"] + key.map(catalog.encoded)).joined(separator: " || ' ' || ")
+    private func encodingExpression(for key: [String]) -> String {
+        (["''"] + key.map(catalog.encodingExpression)).joined(separator: " || ' ' || ")
     }
 
     /// This database's checksum of a range that the primary has chosen.
     func checksum(of range: RowSample.Range) async throws -> String {
-        guard range.shape == shape else { return RowSample.Range.otherShape + shape }
-        guard range.collation == collation || range.after == nil && range.through == nil else {
+        guard range.schemaHash == schemaHash else { return RowSample.Range.schemaMismatchPrefix + schemaHash }
+        guard range.collationHash == collationHash || range.after == nil && range.through == nil else {
             throw Skipped(description: "its primary key has another collation, or the primary runs an earlier release")
         }
         // The range can have any number of rows here. A few more than the primary's are enough to show the difference.
@@ -100,13 +103,14 @@ struct TableRanges {
         guard transaction.dialect == .sqlite else {
             // PostgreSQL ends an index scan only on the first column of a composite bound, so the limit must end it.
             let from = "\(select) \(try condition(RowSample.Range(table: table.name, after: range.after)))"
-            let source = "SELECT * FROM (\(from) \(ordered) LIMIT \(rowsMax)) AS part WHERE \(try condition(range))"
+            let source =
+                "SELECT * FROM (\(from) \(orderByClause) LIMIT \(rowsMax)) AS part WHERE \(try condition(range))"
             return try await catalog.checksum(of: columns, in: source)
         }
         let nulls = try nullConditions(range).map {
             "\(select) \($0) ORDER BY \(list) LIMIT \(Self.rowsMax * Self.keylessFactor)"
         }
-        let sources = ["\(select) \(try condition(range)) \(ordered) LIMIT \(rowsMax)"] + nulls
+        let sources = ["\(select) \(try condition(range)) \(orderByClause) LIMIT \(rowsMax)"] + nulls
         return try await catalog.checksum(
             of: columns,
             in: sources.map { "SELECT * FROM (\($0))" }.joined(separator: " UNION ALL ")
@@ -121,11 +125,12 @@ struct TableRanges {
         guard !later.isEmpty else { return conditions }
         let isNull = later.map { "+\(keyColumns[$0]) IS NULL" }.joined(separator: " OR ")
         conditions.append(
-            (["+\(keyColumns[0]) IS NOT NULL", "(\(isNull))"] + (try limits(range))).joined(separator: " AND ")
+            (["+\(keyColumns[0]) IS NOT NULL", "(\(isNull))"] + (try boundConditions(range))).joined(separator: " AND ")
         )
         // A row that equals the upper bound up to its NULL is neither below that bound nor above it.
         guard let through = range.through else { return conditions }
-        return conditions + (try later.map { "\(try sharing($0, with: through)) AND \(keyColumns[$0]) IS NULL" })
+        return conditions
+            + (try later.map { "\(try keyPrefixCondition(length: $0, of: through)) AND \(keyColumns[$0]) IS NULL" })
     }
 
     // MARK: Growth
@@ -141,28 +146,29 @@ struct TableRanges {
             if length >= ends.count || ends[length].count != key.count
                 || !ends[length].starts(with: after.prefix(length))
             {
-                ends = ends.prefix(length) + [try await lastKey(sharing: length, with: after)]
+                ends = ends.prefix(length) + [try await lastKey(sharingPrefix: length, with: after)]
                 continue
             }
             let (left, new) = (
                 RowSample.Range(table: table.name, after: after),
                 RowSample.Range(table: table.name, after: ends[length])
             )
-            let next = "SELECT \(keyList) FROM \(table.sql) WHERE \(try condition(left)) \(ordered) LIMIT 1"
+            let next = "SELECT \(keyList) FROM \(table.sql) WHERE \(try condition(left)) \(orderByClause) LIMIT 1"
             let isNew = "SELECT 'x' FROM (\(next)) AS part WHERE \(try condition(new))"
             if try await !transaction.connection.inspect(isNew).isEmpty {
-                return try await lastKey(sharing: length, with: after)
+                return try await lastKey(sharingPrefix: length, with: after)
             }
         }
         return after
     }
 
     /// The last key whose first columns equal those of `other`; `other` itself if there is none.
-    private func lastKey(sharing length: Int, with other: [String]) async throws -> [String] {
+    private func lastKey(sharingPrefix length: Int, with other: [String]) async throws -> [String] {
         let descending = keyColumns.map { "\($0) DESC" }.joined(separator: ", ")
-        let condition = "\(try condition(RowSample.Range(table: table.name))) AND \(try sharing(length, with: other))"
+        let condition =
+            "\(try condition(RowSample.Range(table: table.name))) AND \(try keyPrefixCondition(length: length, of: other))"
         let last = try await transaction.connection.inspect(
-            "SELECT \(encoded(keyColumns)) FROM \(table.sql) WHERE \(condition) ORDER BY \(descending) LIMIT 1"
+            "SELECT \(encodingExpression(for: keyColumns)) FROM \(table.sql) WHERE \(condition) ORDER BY \(descending) LIMIT 1"
         ).first
         guard last?.utf8.count ?? 0 <= Self.encodedKeyBytesMax else { throw Skipped(description: "a key is too long") }
         return last?.split(separator: " ").map(String.init) ?? other
@@ -170,36 +176,36 @@ struct TableRanges {
 
     // MARK: Bounds
 
-    private func values(_ words: [String]) throws -> [(sql: String, text: String)] {
-        let values = words.compactMap(catalog.decode)
+    private func decodeKey(_ words: [String]) throws -> [(sql: String, text: String)] {
+        let values = words.compactMap(catalog.decodeKeyValue)
         guard values.count == key.count else { throw Skipped(description: "a bound of the range is malformed") }
         return values
     }
 
     private func bounds(_ range: RowSample.Range) throws -> [(sign: String, values: [(sql: String, text: String)])] {
         try [(">", range.after), ("<=", range.through)].compactMap { sign, words in
-            try words.map { (sign, try values($0)) }
+            try words.map { (sign, try decodeKey($0)) }
         }
     }
 
-    private func limits(_ range: RowSample.Range) throws -> [String] {
+    private func boundConditions(_ range: RowSample.Range) throws -> [String] {
         try bounds(range).map { "(\(keyList)) \($0.sign) (\($0.values.map(\.sql).joined(separator: ", ")))" }
     }
 
     private func condition(_ range: RowSample.Range) throws -> String {
         // The plus sign keeps SQLite from starting its index scan at this test instead of at the lower bound.
         let known = transaction.dialect == .sqlite ? keyColumns.map { "+\($0) IS NOT NULL" } : []
-        return (["1 = 1"] + known + (try limits(range))).joined(separator: " AND ")
+        return (["1 = 1"] + known + (try boundConditions(range))).joined(separator: " AND ")
     }
 
     /// A condition for the rows whose key has the same first columns as `other`.
-    private func sharing(_ length: Int, with other: [String]) throws -> String {
-        (["1 = 1"] + zip(keyColumns, try values(other)).prefix(length).map { "\($0) = \($1.sql)" }).joined(
+    private func keyPrefixCondition(length: Int, of other: [String]) throws -> String {
+        (["1 = 1"] + zip(keyColumns, try decodeKey(other)).prefix(length).map { "\($0) = \($1.sql)" }).joined(
             separator: " AND "
         )
     }
 
-    private func text(_ range: RowSample.Range) throws -> String {
+    private func describe(_ range: RowSample.Range) throws -> String {
         func tuple(_ parts: [String]) -> String {
             let list = parts.map { $0.count > 80 ? $0.prefix(80) + "…" : $0 }.joined(separator: ", ")
             return parts.count == 1 ? list : "(\(list))"

@@ -11,38 +11,38 @@ extension WALTransaction {
     /// Chooses the next ranges, and computes their checksums.
     func sample(_ scan: RowScan) async throws -> RowSample {
         let (began, excluded) = (connection.time.elapsedMilliseconds, connection.backend.excludedFromComparison)
-        var sample = RowSample(position: cursor.position, from: scan.cursor.table, excluded: excluded)
-        var tables = try await tables(of: sample)[...]
+        var sample = RowSample(position: cursor.position, firstTable: scan.cursor.table, excluded: excluded)
+        var tables = try await beginSample(sample)[...]
         var (after, bytes) = (tables.first?.name == scan.cursor.table ? scan.cursor.after : nil, 0)
-        sample.ends = after == nil ? [] : scan.ends
+        sample.endKeys = after == nil ? [] : scan.endKeys
         while let table = tables.first {
             var range = RowSample.Range(table: table.name)
             let skipped = try await reasonForSkipping {
                 let ranges = try await TableRanges(table, excluding: excluded, in: self)
-                if let key = after { after = try await ranges.skippingNewRows(after: key, ends: &sample.ends) }
+                if let key = after { after = try await ranges.skippingNewRows(after: key, ends: &sample.endKeys) }
                 range = try await ranges.range(after: after)
             }
             range.skip(for: skipped)
             sample.ranges.append(range)
             after = range.through
-            if after == nil { (tables, sample.ends) = (tables.dropFirst(), []) }
+            if after == nil { (tables, sample.endKeys) = (tables.dropFirst(), []) }
             bytes += range.encodedBytes
             if bytes >= Self.sampleBytes || connection.time.elapsedMilliseconds - began >= scan.milliseconds { break }
         }
-        while sample.ends.joined().joined().count > Self.sampleBytes / 2 { sample.ends.removeLast() }
+        while sample.endKeys.joined().joined().count > Self.sampleBytes / 2 { sample.endKeys.removeLast() }
         sample.next = tables.first.map { ComparisonReport.Cursor(table: $0.name, after: after) }
-        return try await finished(sample, since: began)
+        return try await finishSample(sample, since: began)
     }
 
     /// Computes the checksums of the primary's ranges; nil if this database is at another position.
-    func sample(like primary: RowSample) async throws -> RowSample? {
+    func sample(rangesOf primary: RowSample) async throws -> RowSample? {
         guard cursor.position == primary.position else { return nil }
         let began = connection.time.elapsedMilliseconds
         // Names from the message only select among this database's own tables, and never become SQL.
-        let tables = try await tables(of: primary)
+        let tables = try await beginSample(primary)
         var sample = primary
         for (index, range) in primary.ranges.enumerated() where range.checksum != nil || range.isUnreadable {
-            var checksum = RowSample.Range.absent
+            var checksum = RowSample.Range.missingTableChecksum
             let skipped = try await reasonForSkipping {
                 guard let table = tables.first(where: { $0.name == range.table }) else { return }
                 let ranges = try await TableRanges(table, excluding: primary.excluded, in: self)
@@ -60,14 +60,14 @@ extension WALTransaction {
             primary.next.map { name < $0.table } ?? true && !primary.ranges.contains { $0.table == name }
         }
         sample.extraTables = Array(extra.prefix(Self.extraTablesMax))
-        return try await finished(sample, since: began)
+        return try await finishSample(sample, since: began)
     }
 
     /// Prepares the transaction, and returns the tables from the start of a sample on, in the order of their names.
-    private func tables(of sample: RowSample) async throws -> [CatalogTable] {
-        try await catalog.configure()
+    private func beginSample(_ sample: RowSample) async throws -> [CatalogTable] {
+        try await catalog.configureTransaction()
         try await connection.query("SAVEPOINT holdfast_sample")
-        return try await catalog.tables().filter { $0.name >= sample.from && !sample.excluded.contains($0.name) }
+        return try await catalog.tables().filter { $0.name >= sample.firstTable && !sample.excluded.contains($0.name) }
             .sorted { $0.name < $1.name }
     }
 
@@ -84,7 +84,7 @@ extension WALTransaction {
         }
     }
 
-    private func finished(_ sample: RowSample, since began: Int64) async throws -> RowSample {
+    private func finishSample(_ sample: RowSample, since began: Int64) async throws -> RowSample {
         // Outside the transaction, neither the lock nor the settings would have applied.
         try await checkOpen()
         var sample = sample
@@ -97,7 +97,7 @@ extension RowSample.Range {
     fileprivate typealias Skip = (reason: String, isUnreadable: Bool)
 
     fileprivate mutating func skip(for skip: Skip?) {
-        skipped = skip?.reason
+        skipReason = skip?.reason
         isUnreadable = skip?.isUnreadable ?? false
     }
 }

@@ -47,7 +47,7 @@ extension WALTransaction {
         try await connection.query(
             """
             INSERT INTO \(table) (id_base64, \(columns.joined(separator: ", ")))
-            SELECT * FROM (VALUES \(rows)) AS applied WHERE \(isOpen)
+            SELECT * FROM (VALUES \(rows)) AS applied WHERE \(isOpenCondition)
             ON CONFLICT (id_base64) DO \(replaces ? update : "NOTHING")
             """
         )

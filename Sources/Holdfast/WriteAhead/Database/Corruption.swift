@@ -6,7 +6,7 @@ private import HoldfastPlatform
 /// an eligible successor can still write to its intact tables.
 final class Corruption: Sendable {
     /// The operation that failed because of the corruption; repeating it shows whether the database was repaired.
-    enum Witness: Sendable {
+    enum FailedOperation: Sendable {
         case write(WALEntry)
         case inspection(String)
         /// Holdfast's own statements cannot be repeated alone, but the next transaction runs them again.
@@ -15,7 +15,7 @@ final class Corruption: Sendable {
 
     private struct Finding: Sendable {
         var error: String
-        var witness: Witness
+        var operation: FailedOperation
         var isConfirmed: Bool
         var nextRetest: Deadline
     }
@@ -24,7 +24,7 @@ final class Corruption: Sendable {
 
     private let finding = Lock<Finding?>(nil)
     /// Counts the errors, so that a retest can tell whether it has caused one.
-    private let count = Lock(0)
+    private let errorCount = Lock(0)
     private let time: any TimeSource
 
     init(_ time: any TimeSource) { self.time = time }
@@ -39,14 +39,14 @@ final class Corruption: Sendable {
     ///
     /// One that background work has met counts only once a retest has confirmed it, because no write has failed, and a
     /// single bad read should not cost a failover.
-    func found(_ error: any Error, by witness: Witness) {
-        count.withLock { $0 += 1 }
-        let isConfirmed = if case .inspection = witness { false } else { true }
+    func record(_ error: any Error, during operation: FailedOperation) {
+        errorCount.withLock { $0 += 1 }
+        let isConfirmed = if case .inspection = operation { false } else { true }
         finding.withLock { finding in
             guard finding == nil || isConfirmed && finding?.isConfirmed == false else { return }
             finding = Finding(
                 error: error.summary,
-                witness: witness,
+                operation: operation,
                 isConfirmed: isConfirmed,
                 nextRetest: Deadline(after: Self.retestMilliseconds, on: time)
             )
@@ -57,19 +57,21 @@ final class Corruption: Sendable {
     ///
     /// A repetition that is cut short, for example by a lock, proves nothing, and leaves the finding as it is.
     func retest(on connection: WALConnection) async throws {
-        guard let witness = finding.withLock({ $0?.witness }) else { return }
-        let before = count.withLock { $0 }
-        let hasPassed = try await connection.withoutCommit { try await Self.passes(witness, in: &$0) }
-        let isFoundAgain = count.withLock { $0 > before }
+        guard let operation = finding.withLock({ $0?.operation }) else { return }
+        let before = errorCount.withLock { $0 }
+        let hasPassed = try await connection.withRollback { try await Self.passesRetest(operation, in: &$0) }
+        let isFoundAgain = errorCount.withLock { $0 > before }
         finding.withLock { finding in
             finding?.nextRetest = Deadline(after: Self.retestMilliseconds, on: time)
             if isFoundAgain { finding?.isConfirmed = true } else if hasPassed { finding = nil }
         }
     }
 
-    /// Whether the witness succeeds, or fails for good: the table may be gone by now, or the write be invalid.
-    private static func passes(_ witness: Witness, in transaction: inout WALTransaction) async throws -> Bool {
-        switch witness {
+    /// Whether the operation succeeds, or fails for good: the table may be gone by now, or the write be invalid.
+    private static func passesRetest(_ operation: FailedOperation, in transaction: inout WALTransaction) async throws
+        -> Bool
+    {
+        switch operation {
         case .write(let entry):
             do {
                 guard case .postponed = try await transaction.apply(entry, isNew: false) else { return true }
@@ -78,7 +80,7 @@ final class Corruption: Sendable {
                 return (error as? WALTransaction.Aborted)?.kind == .rejected
             }
         case .inspection(let statement):
-            try await transaction.catalog.configure()
+            try await transaction.catalog.configureTransaction()
             do {
                 _ = try await transaction.connection.inspect(statement)
                 return true

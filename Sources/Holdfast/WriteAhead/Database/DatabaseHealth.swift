@@ -6,10 +6,10 @@ private import HoldfastPlatform
 final class DatabaseHealth: Sendable {
     private struct State: Sendable {
         var failure: String?
-        var isDoubted = false
+        var isSuspect = false
         var sinceCommit: Stopwatch?
         /// When the statement of Holdfast that is running now began, and after how long it counts as a failure.
-        var running: (since: Stopwatch, limit: Int64)?
+        var runningStatement: (since: Stopwatch, limit: Int64)?
     }
 
     /// A statement of Holdfast that takes this long counts as a failure until it ends.
@@ -28,13 +28,13 @@ final class DatabaseHealth: Sendable {
     /// Why the database cannot commit; nil if it can, as far as is known.
     var failure: String? {
         let state = state.withLock { $0 }
-        guard let running = state.running else { return state.failure }
+        guard let running = state.runningStatement else { return state.failure }
         let waited = running.since.milliseconds
         return waited >= running.limit ? "a statement has not returned for \(waited) ms" : state.failure
     }
 
     /// Whether there has been an error since the last successful probe.
-    var isDoubted: Bool { state.withLock { $0.isDoubted } }
+    var isSuspect: Bool { state.withLock { $0.isSuspect } }
 
     /// Whether no transaction has committed recently.
     var isIdle: Bool {
@@ -42,17 +42,18 @@ final class DatabaseHealth: Sendable {
     }
 
     /// Runs a statement that is quick in a working database, or one that inspects the application's tables.
-    func watching<Value>(isInspection: Bool = false, _ statement: () async throws -> Value) async rethrows -> Value {
+    func withStallDetection<Value>(isInspection: Bool = false, _ statement: () async throws -> Value) async rethrows
+        -> Value
+    {
         let limit = isInspection ? Self.hangMilliseconds : Self.stallMilliseconds
-        state.withLock { $0.running = (Stopwatch(time), limit) }
-        defer { state.withLock { $0.running = nil } }
+        state.withLock { $0.runningStatement = (Stopwatch(time), limit) }
+        defer { state.withLock { $0.runningStatement = nil } }
         return try await statement()
     }
 
-    func doubt() { state.withLock { $0.isDoubted = true } }
+    func markSuspect() { state.withLock { $0.isSuspect = true } }
 
-    func committed() { state.withLock { $0.sinceCommit = Stopwatch(time) } }
+    func recordCommit() { state.withLock { $0.sinceCommit = Stopwatch(time) } }
 
-    /// Records the outcome of a probe.
-    func probed(failure: String?) { state.withLock { ($0.failure, $0.isDoubted) = (failure, failure != nil) } }
+    func recordProbe(failure: String?) { state.withLock { ($0.failure, $0.isSuspect) = (failure, failure != nil) } }
 }

@@ -13,7 +13,7 @@ struct DatabaseMonitor: Sendable {
     /// Runs until the task is cancelled.
     func run() async {
         async let _: Void = expireRequests()
-        async let _: Void = warnOfDefaults()
+        async let _: Void = warnOfVolatileDefaults()
         async let _: Void = repeating(
             everyMilliseconds: 1000,
             "The corruption of the database cannot be tested; retrying"
@@ -48,20 +48,20 @@ struct DatabaseMonitor: Sendable {
     // MARK: Probing
 
     private func probe() async throws {
-        let (health, isDoubted) = (connection.health, connection.health.isDoubted)
-        guard isDoubted || health.isIdle else { return }
+        let (health, isSuspect) = (connection.health, connection.health.isSuspect)
+        guard isSuspect || health.isIdle else { return }
         do {
-            try await connection.transaction { if isDoubted { try await Self.allocateSpace(in: $0) } }
-            if isDoubted { health.probed(failure: nil) }
+            try await connection.transaction { if isSuspect { try await Self.allocateSpace(in: $0) } }
+            if isSuspect { health.recordProbe(failure: nil) }
         } catch {
-            if !Task.isCancelled { health.probed(failure: "\(error)") }
+            if !Task.isCancelled { health.recordProbe(failure: "\(error)") }
             throw error
         }
     }
 
     /// Writes data and removes it again, because a full database can still update a row in place.
     private static func allocateSpace(in transaction: WALTransaction) async throws {
-        let (connection, isOpen) = (transaction.connection, transaction.isOpen)
+        let (connection, isOpen) = (transaction.connection, transaction.isOpenCondition)
         switch transaction.dialect {
         case .sqlite:
             // No request has this ID, because it is not base64.
@@ -90,7 +90,7 @@ struct DatabaseMonitor: Sendable {
     }
 
     /// Logs each column with a volatile default once; the check repeats, because a migration can add such columns.
-    private func warnOfDefaults() async {
+    private func warnOfVolatileDefaults() async {
         var reported = Set(connection.backend.excludedFromComparison)
         await repeating(everyMilliseconds: 60_000, "The defaults of the database's columns cannot be checked; retrying")
         {

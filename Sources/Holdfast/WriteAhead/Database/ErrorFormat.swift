@@ -8,7 +8,7 @@ struct ErrorFormat: Sendable {
         /// The number of words before the message; nil if that is not known, or depends on the statement.
         var messageStart: Int?
         /// The word before the SQLSTATE, and whether that follows the message; nil if the driver has no SQLSTATE.
-        var label: (word: Substring, isTrailing: Bool)?
+        var sqlStateLabel: (word: Substring, isTrailing: Bool)?
     }
 
     /// A statement that fails on both engines, inside and outside a transaction, and changes nothing.
@@ -17,13 +17,13 @@ struct ErrorFormat: Sendable {
         "no such savepoint", "current transaction is aborted", "savepoint holdfast_no_such_savepoint does not exist",
         "release savepoint can only be used",
     ].map(words)
-    private static let exampleStates: [Substring] = ["25p01", "25p02", "3b001"]
-    private static let endCharacters = 4000
+    private static let exampleSQLStates: [Substring] = ["25p01", "25p02", "3b001"]
+    private static let charactersKeptAtEachEnd = 4000
 
     /// The first words of the messages of PostgreSQL, SQLite and the operating system, and the names of result codes.
     ///
-    /// `*` stands for up to ``gapMax`` words. The messages that reject a write need to be listed only because they hide
-    /// the text that follows them, if the start of the message is not known.
+    /// `*` stands for up to ``wildcardWordsMax`` words. The messages that reject a write need to be listed only because
+    /// they hide the text that follows them, if the start of the message is not known.
     static let phrases: KeyValuePairs<ErrorCause, [String]> = [
         .write: [
             "violates", "constraint failed", "invalid input", "syntax error", "sqlite error 19", "sqlite_constraint",
@@ -57,7 +57,7 @@ struct ErrorFormat: Sendable {
     private static let patterns = phrases.flatMap { cause, texts in
         texts.map { (cause: cause, parts: $0.split(separator: "*").map { words(String($0)) }) }
     }
-    private static let gapMax = 16
+    private static let wildcardWordsMax = 16
 
     private let type: any Error.Type
     private let layouts: [Layout]
@@ -65,27 +65,27 @@ struct ErrorFormat: Sendable {
     let isRecognised: Bool
 
     init(example: any Error) {
-        let descriptions = Self.descriptions(of: example).map(Self.wordsFromStart)
+        let descriptions = Self.descriptions(of: example).map(Self.tokenize)
         let starts = descriptions.map { words in Self.exampleMessages.compactMap { words.firstRange(of: $0) }.first }
         type = Swift.type(of: example)
         layouts = zip(descriptions, starts.map { $0?.lowerBound }).map { words, start in
-            let state = words.dropFirst().firstIndex(where: Self.exampleStates.contains)
+            let state = words.dropFirst().firstIndex(where: Self.exampleSQLStates.contains)
             return Layout(
                 messageStart: words[..<(start ?? 0)].contains("holdfast_no_such_savepoint") ? nil : start,
-                label: state.map { (words[$0 - 1], $0 > start ?? .max) }
+                sqlStateLabel: state.map { (words[$0 - 1], $0 > start ?? .max) }
             )
         }
-        isRecognised = starts.contains { $0 != nil } || layouts.contains { $0.label != nil }
+        isRecognised = starts.contains { $0 != nil } || layouts.contains { $0.sqlStateLabel != nil }
     }
 
     /// Classifies an error by its SQLSTATE or its English message; nil if it does not come from the driver.
     func cause(of error: any Error) -> ErrorCause? {
         guard Swift.type(of: error) == type else { return nil }
         let texts = Self.descriptions(of: error)
-        let forms = zip(texts.map(Self.wordsFromStart), layouts)
+        let forms = zip(texts.map(Self.tokenize), layouts)
         for (words, layout) in forms {
-            guard let state = Self.state(in: words, layout) else { continue }
-            return Self.cause(ofState: state, message: Self.cause(ofMessage: words, at: layout.messageStart))
+            guard let state = Self.sqlState(in: words, layout) else { continue }
+            return Self.cause(ofSQLState: state, message: Self.cause(ofMessage: words, at: layout.messageStart))
         }
         let located = forms.first { $1.messageStart != nil }
         let cause = Self.cause(ofMessage: located?.0 ?? forms.flatMap(\.0), at: located?.1.messageStart)
@@ -106,27 +106,29 @@ struct ErrorFormat: Sendable {
     /// Splits a description into lowercase words, and prepends an empty one as the label of a leading SQLSTATE.
     ///
     /// The middle of a long text is left out, because it can only be quoted data.
-    private static func wordsFromStart(_ text: String) -> [Substring] {
-        let ends = "\(text.prefix(endCharacters)) \(text.dropFirst(endCharacters).suffix(endCharacters))"
+    private static func tokenize(_ text: String) -> [Substring] {
+        let ends =
+            "\(text.prefix(charactersKeptAtEachEnd)) \(text.dropFirst(charactersKeptAtEachEnd).suffix(charactersKeptAtEachEnd))"
         return [""] + words(ends.lowercased())
     }
 
     // MARK: SQLSTATE
 
-    private static func state(in words: [Substring], _ layout: Layout) -> Substring? {
-        guard let label = layout.label else { return nil }
+    private static func sqlState(in words: [Substring], _ layout: Layout) -> Substring? {
+        guard let label = layout.sqlStateLabel else { return nil }
         let states = zip(words, words.dropFirst()).filter { word, next in
             word == label.word && next.count == 5 && next.contains(where: \.isNumber)
         }
         return (label.isTrailing ? states.last : states.first)?.1
     }
 
-    private static func cause(ofState state: Substring, message: ErrorCause) -> ErrorCause {
+    private static func cause(ofSQLState state: Substring, message: ErrorCause) -> ErrorCause {
         switch state {
         case "xx001", "xx002": .corruption
         // A write can name a missing file, such as that of an extension. Only a file of a table is a sign of damage.
         case "58p01": message == .corruption ? .corruption : .failure
-        // Extensions such as PostGIS raise this code for invalid input, and PostgreSQL for the length of a damaged value.
+        // Extensions such as PostGIS raise this code for invalid input, and PostgreSQL for the length of a damaged
+        // value.
         case "xx000": message
         case "40001", "40p01", "55p03", "57014": .contention
         case "25006": .failure
@@ -140,7 +142,8 @@ struct ErrorFormat: Sendable {
     private static func cause(ofMessage words: [Substring], at messageStart: Int?) -> ErrorCause {
         for start in words.indices.prefix((messageStart ?? words.count) + 1) {
             guard let found = patterns.first(where: { matches($0.parts, words[start...]) }) else { continue }
-            // A phrase that may be the client's must not mark a region.
+            // If the start of the message is unknown, the phrase may be client data that the error quotes. Report it as
+            // an ordinary failure, because corruption would set the region's resync flag.
             return found.cause == .corruption && messageStart == nil ? .failure : found.cause
         }
         return .write
@@ -151,6 +154,7 @@ struct ErrorFormat: Sendable {
         guard words.starts(with: parts[0], by: { $0 == $1 || $1.hasPrefix("sqlite_") && $0.hasPrefix($1) }) else {
             return false
         }
-        return parts.count == 1 || words.dropFirst(parts[0].count).prefix(gapMax + parts[1].count).contains(parts[1])
+        return parts.count == 1
+            || words.dropFirst(parts[0].count).prefix(wildcardWordsMax + parts[1].count).contains(parts[1])
     }
 }

@@ -15,7 +15,7 @@ enum PostgresReset {
     /// The session's temporary objects, except for parts of others, such as the sequence of an identity column.
     ///
     /// Their names leave out the schema, which is another one after a reconnect.
-    static let temporaryObjects = """
+    static let temporaryObjectsQuery = """
         SELECT replace(type, ' object', '') AS type, regexp_replace(identity, '^pg_temp[_0-9]*', 'pg_temp') AS object
         FROM pg_depend AS member, pg_identify_object(classid, objid, 0)
         WHERE refclassid = CAST('pg_namespace' AS regclass) AND refobjid = pg_my_temp_schema() AND objid <> 0
@@ -25,7 +25,7 @@ enum PostgresReset {
         )
         """
     /// The function behind the view `pg_prepared_statements` takes half as long to plan.
-    static let preparedStatements = "SELECT name FROM pg_prepared_statement() WHERE from_sql"
+    static let preparedStatementsQuery = "SELECT name FROM pg_prepared_statement() WHERE from_sql"
 
     private static let parameters = ["own_names", "own_values", "own_statements", "own_objects", "empty_tables"]
     /// The checks come first, because deferred triggers must see the settings of their own write.
@@ -39,11 +39,11 @@ enum PostgresReset {
         IF NOT has_language_privilege('plpgsql', 'USAGE') THEN
             RAISE insufficient_privilege USING MESSAGE = 'permission denied for language plpgsql';
         END IF;
-        FOR stale IN \(preparedStatements) LOOP
+        FOR stale IN \(preparedStatementsQuery) LOOP
             IF stale <> ALL (own_statements) THEN EXECUTE format('DEALLOCATE %I', stale); END IF;
         END LOOP;
         IF cardinality(own_objects) = 0 THEN DISCARD TEMP; ELSE
-            FOR stale IN SELECT format('DROP %s IF EXISTS %s CASCADE', type, object) FROM (\(temporaryObjects)) AS own
+            FOR stale IN SELECT format('DROP %s IF EXISTS %s CASCADE', type, object) FROM (\(temporaryObjectsQuery)) AS own
             WHERE object <> ALL (own_objects) LOOP EXECUTE stale; END LOOP;
             FOREACH stale IN ARRAY empty_tables LOOP
                 IF to_regclass(stale) IS NOT NULL THEN EXECUTE 'DELETE FROM ' || stale; END IF;
@@ -73,7 +73,7 @@ enum PostgresReset {
     /// Creates the procedure beside Holdfast's tables if it is missing, and returns its qualified name.
     ///
     /// - Returns: Nil if it cannot be created, or if not every role that a write may leave behind could call it.
-    static func procedure(_ query: RegionService.Query) async throws -> String? {
+    static func findOrCreateProcedure(_ query: RegionService.Query) async throws -> String? {
         let schema = """
             FROM pg_namespace AS n
             WHERE n.oid = (SELECT relnamespace FROM pg_class WHERE oid = to_regclass('holdfast_position'))

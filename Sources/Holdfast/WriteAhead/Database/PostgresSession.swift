@@ -9,7 +9,7 @@ struct PostgresSession: Sendable {
     ///
     /// `RESET ALL` restores the connection's options by itself, so a secret among those never appears in a statement.
     private var settings: [String: String]
-    private var own: PostgresReset.Objects
+    private var initialObjects: PostgresReset.Objects
     /// The qualified name of the procedure for the reset; nil if it must be sent as a block.
     var procedure: String?
 
@@ -17,7 +17,7 @@ struct PostgresSession: Sendable {
     ///
     /// It decodes the first argument of `current_setting` from the stored expressions, because `pg_get_expr` would wait
     /// for the locks of their tables.
-    private static let customNames = #"""
+    private static let customSettingsQuery = #"""
         SELECT (regexp_matches(prosrc, $$current_setting\s*\(\s*'([^']+)'$$, 'gi'))[1] FROM pg_proc WHERE oid >= 16384
         UNION SELECT (SELECT string_agg(chr(CAST(code AS INT)), '') FROM unnest(string_to_array(found[1], ' ')) AS code)
         FROM (
@@ -31,20 +31,27 @@ struct PostgresSession: Sendable {
 
     /// Records the state of a session that has not applied a write yet.
     init(_ query: RegionService.Query) async throws {
-        login = try await Self.login(query)
-        settings = try await Self.settings(query)
+        login = try await Self.readLoginUser(query)
+        settings = try await Self.readSettings(query)
         let objects = try await query(
-            "SELECT \(SQLDialect.postgres.joined("type", "object")) FROM (\(PostgresReset.temporaryObjects)) AS own"
+            "SELECT \(SQLDialect.postgres.joined("type", "object")) FROM (\(PostgresReset.temporaryObjectsQuery)) AS own"
         ).map(SQLDialect.fields).filter { $0.count == 2 }
-        own = .init(statements: try await query(PostgresReset.preparedStatements), temporary: objects.map { $0[1] })
+        initialObjects = .init(
+            statements: try await query(PostgresReset.preparedStatementsQuery),
+            temporary: objects.map { $0[1] }
+        )
         // The catalogue does not show ON COMMIT DELETE ROWS, so every table that is empty now is kept empty.
         for object in objects where object[0] == "table" {
-            if try await query("SELECT 'x' FROM \(object[1]) LIMIT 1").isEmpty { own.emptyTables.append(object[1]) }
+            if try await query("SELECT 'x' FROM \(object[1]) LIMIT 1").isEmpty {
+                initialObjects.emptyTables.append(object[1])
+            }
         }
     }
 
     /// One statement that checks the deferred constraints, and then resets the session.
-    var reset: String { PostgresReset.statement(calling: procedure, settings: settings, keeping: own) }
+    var resetStatement: String {
+        PostgresReset.statement(calling: procedure, settings: settings, keeping: initialObjects)
+    }
 
     /// Returns the state for a connection that may have been replaced; it is reset without the procedure.
     ///
@@ -52,25 +59,25 @@ struct PostgresSession: Sendable {
     /// be those of a write that has continued on the new connection, or of another client of a pooler.
     func reconnected(_ query: RegionService.Query) async throws -> Self {
         var next = self
-        next.login = try await Self.login(query)
+        next.login = try await Self.readLoginUser(query)
         next.procedure = nil
-        if next.login != login { next.settings = try await Self.settings(query) }
+        if next.login != login { next.settings = try await Self.readSettings(query) }
         return next
     }
 
-    /// Returns a copy whose ``reset`` calls the stored procedure, if that exists or can be created.
+    /// Returns a copy whose ``resetStatement`` calls the stored procedure, if that exists or can be created.
     func withProcedure(_ query: RegionService.Query) async throws -> Self {
         var next = self
-        next.procedure = try await PostgresReset.procedure(query)
+        next.procedure = try await PostgresReset.findOrCreateProcedure(query)
         return next
     }
 
     /// The user who has logged in; unlike `session_user`, it is not affected by `SET SESSION AUTHORIZATION`.
-    private static func login(_ query: RegionService.Query) async throws -> String {
+    private static func readLoginUser(_ query: RegionService.Query) async throws -> String {
         try await query("SELECT set_config('session_authorization', NULL, true)").first ?? ""
     }
 
-    private static func settings(_ query: RegionService.Query) async throws -> [String: String] {
+    private static func readSettings(_ query: RegionService.Query) async throws -> [String: String] {
         // pg_settings lists neither the role nor custom settings, so the query compares those with their reset values.
         // Its set_config calls last only for this statement, and the sort reads all current values before they run.
         // PostgreSQL refuses to set temp_buffers again once the session has used a temporary table.
@@ -81,7 +88,7 @@ struct PostgresSession: Sendable {
                     VALUES ('session_authorization', false), ('role', false)
                     UNION SELECT name, true FROM pg_settings
                     WHERE source = 'session' AND name !~ '^transaction_|^temp_buffers$'
-                    UNION SELECT name, false FROM (\(customNames)) AS custom (name)
+                    UNION SELECT name, false FROM (\(customSettingsQuery)) AS custom (name)
                     WHERE name LIKE '%.%' AND lower(name) NOT IN (SELECT lower(name) FROM pg_settings)
                     AND current_setting(name, true) IS NOT NULL
                 ) AS candidates (name, isListed) ORDER BY value OFFSET 0

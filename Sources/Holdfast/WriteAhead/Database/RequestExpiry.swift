@@ -12,16 +12,15 @@ struct RequestExpiry {
     private let connection: WALConnection
     /// The last ID that was examined; empty at the start of the table.
     private var cursor = ""
-    /// The database's log index at the last sweep.
-    private var index: UInt64?
+    private var indexAtLastSweep: UInt64?
 
     init(_ connection: WALConnection) { self.connection = connection }
 
     /// Examines the next part of the table, and deletes the rows that were stored before `time`.
     mutating func sweep(before time: Int64) async throws {
-        let applied = try await connection.read().position.index
-        var chunks = 1 + (applied - min(applied, index ?? applied)) / (Self.chunkRows / Self.rowsPerWrite)
-        index = applied
+        let applied = try await connection.readCursor().position.index
+        var chunks = 1 + (applied - min(applied, indexAtLastSweep ?? applied)) / (Self.chunkRows / Self.rowsPerWrite)
+        indexAtLastSweep = applied
         repeat {
             let (last, deleted) = try await connection.transaction { [cursor] in
                 try await Self.deleteChunk(after: cursor, before: time, in: $0)
@@ -42,7 +41,7 @@ struct RequestExpiry {
             "SELECT id_base64 FROM holdfast_requests WHERE \(condition) ORDER BY 1 LIMIT 1 OFFSET \(chunkRows - 1)"
         ).first
         if let last { condition += " AND id_base64 <= \(dialect.literal(last))" }
-        condition += " AND seen_ms < \(time) AND \(transaction.isOpen)"
+        condition += " AND seen_ms < \(time) AND \(transaction.isOpenCondition)"
         try await connection.query("DELETE FROM holdfast_results WHERE \(condition)")
         return (
             last, try await connection.query("DELETE FROM holdfast_requests WHERE \(condition) RETURNING 'x'").count

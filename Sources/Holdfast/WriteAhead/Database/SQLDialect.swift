@@ -8,7 +8,7 @@ package enum SQLDialect: String, Sendable {
     }
 
     /// A query that returns a row if one of Holdfast's tables exists.
-    func findTable(_ name: String) -> String {
+    func tableExistsQuery(_ name: String) -> String {
         switch self {
         case .sqlite: "SELECT 'x' FROM sqlite_master WHERE name = '\(name)'"
         case .postgres: "SELECT 'x' WHERE to_regclass('\(name)') IS NOT NULL"
@@ -18,7 +18,7 @@ package enum SQLDialect: String, Sendable {
     /// A text expression whose value is constant in one of Holdfast's transactions, and different outside it.
     ///
     /// PostgreSQL's is the start of the transaction and the server process, which a write cannot reset.
-    var transactionMark: String {
+    var transactionIDExpression: String {
         switch self {
         case .sqlite: "(SELECT '' || nonce FROM temp.holdfast_transaction)"
         case .postgres: "encode(timestamptz_send(pg_catalog.now()), 'hex') || pg_backend_pid()"

@@ -7,14 +7,14 @@ struct SQLiteForeignKeys {
     /// The checks can scan tables, so their time counts as that of the write and not as a stall of the database.
     private let backend: ReplicatedDatabase.Backend
     private let session: SQLiteSession
-    private let isOpen: String
+    private let isOpenCondition: String
     /// The schema version before the next write; empty if the connection does not enforce foreign keys.
-    private var schema: String
+    private var schemaVersion: String
     /// The rowids in `sqlite_master` of the tables that may have a deferred key in that version, as an SQL list.
     private var deferredTables: String
 
     /// A table in which each row is a deferred violation; it is empty except during ``clearNegativeCount(_:)``.
-    static let orphanTable = """
+    static let createOrphanTable = """
         CREATE TEMP TABLE IF NOT EXISTS holdfast_orphans (
             id DEFAULT 0 REFERENCES holdfast_transaction DEFERRABLE INITIALLY DEFERRED
         )
@@ -22,25 +22,28 @@ struct SQLiteForeignKeys {
     /// Limits that table to about a million rows.
     private static let orphanDoublingsMax = 20
 
-    private static let schemaVersion = "(SELECT * FROM pragma_schema_version)"
+    private static let schemaVersionExpression = "(SELECT * FROM pragma_schema_version)"
     /// A false match only costs time, and `upper` keeps the pragma `case_sensitive_like` from hiding a table.
-    private static let findDeferredTables = """
+    private static let deferredTablesQuery = """
         SELECT coalesce(group_concat(rowid), '') FROM sqlite_master
         WHERE type = 'table' AND upper(sql) LIKE '%DEFERRABLE%INITIALLY%DEFERRED%'
         """
 
     init(_ transaction: WALTransaction, _ session: SQLiteSession) async throws {
-        (backend, self.session, isOpen) = (transaction.connection.backend, session, transaction.isOpen)
+        (backend, self.session, isOpenCondition) = (
+            transaction.connection.backend, session, transaction.isOpenCondition
+        )
         let columns = SQLDialect.sqlite.joined(
-            "iif(foreign_keys, \(Self.schemaVersion), '')",
-            "iif(foreign_keys, (\(Self.findDeferredTables)), '')",
-            session.state
+            "iif(foreign_keys, \(Self.schemaVersionExpression), '')",
+            "iif(foreign_keys, (\(Self.deferredTablesQuery)), '')",
+            session.stateExpression
         )
         let row = try await transaction.connection.query("SELECT \(columns) FROM pragma_foreign_keys").first
         guard let fields = row.map(SQLDialect.fields), fields.count == 3 else { throw WALTransaction.Lost() }
-        schema = fields[0]
+        schemaVersion = fields[0]
         deferredTables = fields[1]
-        // A write that has rolled back the previous transaction may have left a pragma behind.
+        // If a write aborted the previous transaction, the session was not reset after it. A rollback does not undo
+        // pragmas, so restore them before this transaction's first write.
         try await session.reset(from: fields[2], backend.connection)
     }
 
@@ -49,26 +52,26 @@ struct SQLiteForeignKeys {
 
     /// Checks the write that is in the open savepoint, resets the session, and returns the state after the write.
     func checked(after write: OutstandingWrite, isNew: Bool) async throws -> Self {
-        let columns = SQLDialect.sqlite.joined(Self.schemaVersion, session.state, routineScan)
-        let row = try await query("SELECT \(columns) WHERE \(isOpen)").first
+        let columns = SQLDialect.sqlite.joined(Self.schemaVersionExpression, session.stateExpression, inlineOrphanScan)
+        let row = try await query("SELECT \(columns) WHERE \(isOpenCondition)").first
         guard let fields = row.map(SQLDialect.fields), fields.count >= 3 else { throw WALTransaction.Lost() }
         let state = fields[1]
-        guard !schema.isEmpty else {
+        guard !schemaVersion.isEmpty else {
             try await session.reset(from: state, backend.connection)
             return self
         }
-        let isMigration = fields[0] != schema
+        let isMigration = fields[0] != schemaVersion
         var next = self
         if isMigration {
             if isNew { try await checkDrops(by: write) }
-            next.schema = fields[0]
-            next.deferredTables = try await query(Self.findDeferredTables).first ?? ""
+            next.schemaVersion = fields[0]
+            next.deferredTables = try await query(Self.deferredTablesQuery).first ?? ""
         }
         // The violations of temporary tables disappear with them. The pragmas must wait until after the check, because
         // turning `defer_foreign_keys` off makes SQLite forget violations.
         try await session.dropLeftovers(from: state, backend.connection)
         let defersAll = SQLiteSession.defersAllKeys(in: state)
-        try await next.checkDeferred(isMigration: isMigration, defersAll: defersAll, routineResult: fields[2])
+        try await next.checkDeferred(isMigration: isMigration, defersAll: defersAll, inlineScanResult: fields[2])
         try await session.restorePragmas(from: state, backend.connection)
         if let hasViolations = backend.hasDeferredViolations, isMigration || !deferredTables.isEmpty {
             try await clearNegativeCount(hasViolations)
@@ -82,14 +85,16 @@ struct SQLiteForeignKeys {
     ///
     /// SQLite's count of violations decides that, and not the rows. An orphan that is older than the transaction does
     /// not prevent its commit. Dropping a parent table or changing `defer_foreign_keys` can, even if no orphan remains.
-    private func checkDeferred(isMigration: Bool, defersAll: Bool, routineResult: String) async throws {
-        func scanNow() async throws -> String { try await query("SELECT \(scan(allTables: defersAll))").first ?? "" }
+    private func checkDeferred(isMigration: Bool, defersAll: Bool, inlineScanResult: String) async throws {
+        func scanNow() async throws -> String {
+            try await query("SELECT \(orphanScan(allTables: defersAll))").first ?? ""
+        }
         if let hasViolations = backend.hasDeferredViolations {
             guard try await hasViolations() else { return }
             throw DeferredConstraintViolation(table: try await scanNow())
         }
         // Finding out the count with SQL makes SQLite read its schema again, which costs more than a short scan.
-        let table = isMigration || defersAll ? try await scanNow() : routineResult
+        let table = isMigration || defersAll ? try await scanNow() : inlineScanResult
         if isMigration || !table.isEmpty || defersAll && !deferredTables.isEmpty,
             try await blocksCommit() ?? !table.isEmpty
         {
@@ -98,7 +103,7 @@ struct SQLiteForeignKeys {
     }
 
     /// An expression for the first table with an orphan, among all or those with deferred keys; empty if none has one.
-    private func scan(allTables: Bool) -> String {
+    private func orphanScan(allTables: Bool) -> String {
         let isCandidate = allTables ? "type = 'table'" : "rowid IN (\(deferredTables))"
         return """
             coalesce((
@@ -109,10 +114,11 @@ struct SQLiteForeignKeys {
     }
 
     /// The scan after an ordinary write if the driver cannot ask SQLite; as an expression, it costs no round trip.
-    private var routineScan: String {
+    private var inlineOrphanScan: String {
         guard backend.hasDeferredViolations == nil, !deferredTables.isEmpty else { return "''" }
-        let isOrdinary = "\(Self.schemaVersion) = \(schema) AND NOT (SELECT * FROM pragma_defer_foreign_keys)"
-        return "iif(\(isOrdinary), \(scan(allTables: false)), '')"
+        let isOrdinary =
+            "\(Self.schemaVersionExpression) = \(schemaVersion) AND NOT (SELECT * FROM pragma_defer_foreign_keys)"
+        return "iif(\(isOrdinary), \(orphanScan(allTables: false)), '')"
     }
 
     /// Raises SQLite's count of violations to zero, as a commit would.
@@ -159,7 +165,7 @@ struct SQLiteForeignKeys {
     /// That needs the state before the write, and measuring it for every write would be too slow. So a write that has
     /// changed the schema is rolled back, and applied again under observation.
     private func checkDrops(by write: OutstandingWrite) async throws {
-        try await query(SQLiteSession.flush)
+        try await query(SQLiteSession.flushVirtualTables)
         try await query("ROLLBACK TO SAVEPOINT holdfast_write")
         try await session.reset(backend.connection)
         let columns = SQLDialect.sqlite.joined(
@@ -180,7 +186,7 @@ struct SQLiteForeignKeys {
         }
         var before: [Int] = []
         for (number, key) in keys.enumerated() {
-            before.append(try await rows(of: key) ?? 0)
+            before.append(try await referencingRowCount(of: key) ?? 0)
             // The trigger never fires. It disappears with its table, even if another table then gets the same name.
             try await query(
                 """
@@ -194,7 +200,7 @@ struct SQLiteForeignKeys {
         for (number, key) in keys.enumerated() {
             if triggers.contains("holdfast_parent_\(number)") {
                 try await query("DROP TRIGGER temp.holdfast_parent_\(number)")
-            } else if let after = try await rows(of: key), after < before[number] {
+            } else if let after = try await referencingRowCount(of: key), after < before[number] {
                 throw CascadingDrop(table: key.parent, child: key.child, rows: before[number] - after)
             }
         }
@@ -204,7 +210,7 @@ struct SQLiteForeignKeys {
     private struct Reference { let parent, child, column, detachedValue: String }
 
     /// The number of rows that reference the parent; nil if the child table no longer exists.
-    private func rows(of key: Reference) async throws -> Int? {
+    private func referencingRowCount(of key: Reference) async throws -> Int? {
         let columns = try await query("SELECT name FROM pragma_table_info(\(SQLDialect.sqlite.literal(key.child)))")
         guard !columns.isEmpty else { return nil }
         let counted =

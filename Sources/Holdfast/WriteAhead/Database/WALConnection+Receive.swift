@@ -14,12 +14,12 @@ extension WALConnection {
             throw HoldfastError.cannotCommit(in: region, failure)
         }
         // Wait for the connection while the caller can still cancel, so that the store's retries do not pile up.
-        let committed = if let known = confirming(delivery) { known } else { try await read() }
+        let committed = if let known = lockedCursor(covering: delivery) { known } else { try await readCursor() }
         // From here on, ignore a cancellation. Otherwise an entry that outlasts the timeout of the HTTP server would be
         // rolled back at every attempt.
         var response = try await Task { try await applyAndSample(delivery, committed) }.value
         switch delivery.content {
-        case .probe, .entries: followsLog.withLock { $0 = response.fits }
+        case .probe, .entries: followsLog.withLock { $0 = response.matchesLog }
         case .claim: followsLog.withLock { $0 = false }
         case .read: break
         }
@@ -30,19 +30,20 @@ extension WALConnection {
 
     /// The committed cursor, if it answers the delivery while a transaction, such as a long migration, holds the
     /// connection.
-    private func confirming(_ delivery: WALDelivery) -> DatabaseCursor? {
-        guard delivery.scan == nil, delivery.check == nil, health.failure == nil, let cursor = lockedCursor else {
+    private func lockedCursor(covering delivery: WALDelivery) -> DatabaseCursor? {
+        guard delivery.scan == nil, delivery.primarySample == nil, health.failure == nil, let cursor = lockedCursor
+        else {
             return nil
         }
-        let (missing, fits) = delivery.compare(with: cursor)
-        return fits && missing.isEmpty ? cursor : nil
+        let (missing, matchesLog) = delivery.compare(with: cursor)
+        return matchesLog && missing.isEmpty ? cursor : nil
     }
 
     private func applyAndSample(_ delivery: WALDelivery, _ committed: DatabaseCursor) async throws -> WALResponse {
         // A reset waits for every database, so a corrupt one still answers reads and claims.
         switch (delivery.content, corruption.error) {
         case (.probe, let error?), (.entries, let error?):
-            var response = WALResponse(committed, fits: false)
+            var response = WALResponse(committed, matchesLog: false)
             response.corruption = error
             return response
         default: break
@@ -50,23 +51,23 @@ extension WALConnection {
         var (committed, sample) = (committed, RowSample?.none)
         // A sample that fails is left out of the response, and never holds up the entries.
         if let scan = delivery.scan {
-            sample = try? await withoutCommit { try await $0.sample(scan) }
-        } else if let check = delivery.check {
-            let earlier = delivery.entries.filter { $0.position.index <= check.position.index }
+            sample = try? await withRollback { try await $0.sample(scan) }
+        } else if let primary = delivery.primarySample {
+            let earlier = delivery.entries.filter { $0.position.index <= primary.position.index }
             committed = try await apply(WALDelivery(to: region, log: delivery.log, .entries(earlier)), committed).cursor
-            sample = try? await withoutCommit { try await $0.sample(like: check) }
+            sample = try? await withRollback { try await $0.sample(rangesOf: primary) }
         }
         var response = try await apply(delivery, committed)
-        response.sample = response.fits ? sample : nil
+        response.sample = response.matchesLog ? sample : nil
         return response
     }
 
     private func apply(_ delivery: WALDelivery, _ committed: DatabaseCursor) async throws -> WALResponse {
         // Fast path: a probe, or entries that this database already has, need no lock on its position row. Reporting a
         // mismatch does need the lock, because another process may be about to commit the missing entries.
-        let (missing, fits) = delivery.compare(with: committed)
-        if case .read = delivery.content { return WALResponse(committed, fits: fits) }
-        if fits, missing.isEmpty { return WALResponse(committed, fits: true) }
+        let (missing, matchesLog) = delivery.compare(with: committed)
+        if case .read = delivery.content { return WALResponse(committed, matchesLog: matchesLog) }
+        if matchesLog, missing.isEmpty { return WALResponse(committed, matchesLog: true) }
         var current = missing.first
         do {
             while true {
@@ -95,7 +96,7 @@ extension WALConnection {
         {
             (transaction.cursor.deployment, transaction.cursor.log) = (deployment, delivery.log)
         }
-        let (missing, fits) = delivery.compare(with: transaction.cursor)
+        let (missing, matchesLog) = delivery.compare(with: transaction.cursor)
         var applied: [AppliedEntry] = []
         for entry in missing {
             current = entry
@@ -109,7 +110,7 @@ extension WALConnection {
             }
         }
         try await transaction.save(applied)
-        return WALResponse(transaction.cursor, fits: fits)
+        return WALResponse(transaction.cursor, matchesLog: matchesLog)
     }
 }
 
@@ -117,7 +118,7 @@ extension WALDelivery {
     fileprivate var entries: [WALEntry] { if case .entries(let entries) = content { entries } else { [] } }
 
     /// The entries that a database has to apply, and whether it then has everything that was sent (R5).
-    fileprivate func compare(with cursor: DatabaseCursor) -> (missing: [WALEntry], fits: Bool) {
+    fileprivate func compare(with cursor: DatabaseCursor) -> (missing: [WALEntry], matchesLog: Bool) {
         guard cursor.log == log else { return ([], false) }
         var (position, missing) = (cursor.position, [WALEntry]())
         func contains(_ sent: WALPosition) -> Bool { sent.index < position.index || sent == position }

@@ -20,7 +20,7 @@ final class WALConnection: Sendable {
     }
 
     /// Carries a result out of a transaction that is to be rolled back.
-    private struct Finished<Value: Sendable>: Error { let value: Value }
+    private struct RollbackWithResult<Value: Sendable>: Error { let value: Value }
 
     static let schema = [
         """
@@ -37,7 +37,7 @@ final class WALConnection: Sendable {
     private static let pollMilliseconds: Int64 = 20
     /// How long ``wait(for:atMost:)`` may trust the cached applied index; it expires because the database may have been
     /// restored.
-    private static let trustMilliseconds: Int64 = 1000
+    private static let cacheLifetimeMilliseconds: Int64 = 1000
 
     let region: RegionID
     let backend: ReplicatedDatabase.Backend
@@ -49,9 +49,9 @@ final class WALConnection: Sendable {
     /// Whether the database matched the log at the last delivery or probe.
     let followsLog = Lock(false)
     /// A FIFO lock on the connection, so that a busy writer cannot starve the delivery of queued entries.
-    private let turn = AsyncSemaphore(1)
+    private let connectionLock = AsyncSemaphore(1)
     private let state = Lock(State())
-    private let advanced = QueueSignal()
+    private let indexAdvanced = QueueSignal()
 
     init(_ region: RegionID, _ backend: ReplicatedDatabase.Backend, time: any TimeSource) {
         self.region = region
@@ -71,12 +71,12 @@ final class WALConnection: Sendable {
     @discardableResult
     func query(_ statement: String) async throws -> [String] {
         do {
-            return try await health.watching { try await backend.connection(statement) }
+            return try await health.withStallDetection { try await backend.connection(statement) }
         } catch {
             guard !Task.isCancelled else { throw error }
-            health.doubt()
+            health.markSuspect()
             state.withLock { ($0.isPrepared, $0.applied) = (false, nil) }
-            if await cause(of: error) == .corruption { corruption.found(error, by: .ownStatement) }
+            if await cause(of: error) == .corruption { corruption.record(error, during: .ownStatement) }
             throw error
         }
     }
@@ -86,9 +86,9 @@ final class WALConnection: Sendable {
     /// A table that is slow to read, locked or hidden casts no doubt on the health of the database.
     func inspect(_ statement: String) async throws -> [String] {
         do {
-            return try await health.watching(isInspection: true) { try await backend.connection(statement) }
+            return try await health.withStallDetection(isInspection: true) { try await backend.connection(statement) }
         } catch {
-            if await cause(of: error) == .corruption { corruption.found(error, by: .inspection(statement)) }
+            if await cause(of: error) == .corruption { corruption.record(error, during: .inspection(statement)) }
             throw error
         }
     }
@@ -96,24 +96,26 @@ final class WALConnection: Sendable {
     /// Classifies an error.
     ///
     /// This may run a failing statement, so the caller must hold the connection and roll back.
-    func cause(of error: any Error) async -> ErrorCause { await health.watching { await backend.cause(of: error) } }
+    func cause(of error: any Error) async -> ErrorCause {
+        await health.withStallDetection { await backend.cause(of: error) }
+    }
 
     /// Reads which log the database follows and how far it has applied it, without locking that row.
-    func read() async throws -> DatabaseCursor {
-        try await turn.with {
+    func readCursor() async throws -> DatabaseCursor {
+        try await connectionLock.with {
             _ = try await prepare()
-            return try await readCommitted()
+            return try await readCommittedCursor()
         }
     }
 
     /// The confirmation of a request that this database has applied; nil if it has not, or cannot be trusted.
     func confirmation(of request: String) async throws -> ReplicatedDatabase.Confirmation? {
         guard followsLog.withLock({ $0 }), health.failure == nil else { return nil }
-        return try await turn.with {
+        return try await connectionLock.with {
             _ = try await prepare()
             guard let found = try await confirmations(of: [request], at: 0).values.first else { return nil }
             // Read the index afterwards, so that it covers the request even if another process has just applied it.
-            return .init(index: try await readCommitted().position.index, result: found.result, isRepeated: true)
+            return .init(index: try await readCommittedCursor().position.index, result: found.result, isRepeated: true)
         }
     }
 
@@ -121,7 +123,7 @@ final class WALConnection: Sendable {
     ///
     /// If `body` changes the cursor, it must save it, and the call returns only once that commit is visible.
     func transaction<Value>(_ body: (inout WALTransaction) async throws -> Value) async throws -> Value {
-        try await turn.with {
+        try await connectionLock.with {
             let session = try await prepare()
             do {
                 var transaction = try await begin(session)
@@ -133,10 +135,10 @@ final class WALConnection: Sendable {
                 try await query("COMMIT")
                 // PostgreSQL reports no error for a COMMIT on a new connection. If another process has advanced the
                 // cursor meanwhile, the database has these entries too, because they are in the log.
-                if transaction.cursor != start, try await !readCommitted().includes(transaction.cursor) {
+                if transaction.cursor != start, try await !readCommittedCursor().includes(transaction.cursor) {
                     throw WALTransaction.Lost()
                 }
-                health.committed()
+                health.recordCommit()
                 return value
             } catch {
                 let isRolledBack = await rollBack()
@@ -149,21 +151,21 @@ final class WALConnection: Sendable {
     /// Runs `body` like ``transaction(_:)``, but rolls back afterwards.
     ///
     /// Reads use it too, because SQLite cannot commit a transaction that has met a corrupt table.
-    func withoutCommit<Value: Sendable>(_ body: (inout WALTransaction) async throws -> Value) async throws -> Value {
+    func withRollback<Value: Sendable>(_ body: (inout WALTransaction) async throws -> Value) async throws -> Value {
         do {
-            return try await transaction { throw Finished(value: try await body(&$0)) }
-        } catch let finished as Finished<Value> {
+            return try await transaction { throw RollbackWithResult(value: try await body(&$0)) }
+        } catch let finished as RollbackWithResult<Value> {
             return finished.value
         }
     }
 
     private func begin(_ session: WALTransaction.Session) async throws -> WALTransaction {
         try await query("BEGIN")
-        let mark = session.dialect.transactionMark
+        let mark = session.dialect.transactionIDExpression
         var condition = "1 = 1"
         if case .sqlite = session {
             let nonce = Int64.random(in: 1 ... .max)
-            try await query(SQLiteSession.mark(nonce))
+            try await query(SQLiteSession.storeNonceStatement(nonce))
             condition = "\(mark) = '\(nonce)'"
         }
         // An upsert as the first access takes the row lock in PostgreSQL, and the write lock in SQLite. It changes no
@@ -179,8 +181,8 @@ final class WALConnection: Sendable {
         return WALTransaction(
             connection: self,
             session: session,
-            isOpen: "\(mark) = \(session.dialect.literal(fields[1]))",
-            cursor: try Self.cursor(from: fields[0])
+            isOpenCondition: "\(mark) = \(session.dialect.literal(fields[1]))",
+            cursor: try Self.parseCursor(from: fields[0])
         )
     }
 
@@ -188,19 +190,19 @@ final class WALConnection: Sendable {
     func wait(for index: UInt64, atMost milliseconds: Int64) async throws -> UInt64 {
         let deadline = Deadline(after: milliseconds, on: time)
         while true {
-            let version = advanced.version(of: nil)
+            let version = indexAdvanced.version(of: nil)
             let known = state.withLock { $0.applied }
             var applied = known?.index ?? 0
             // Concurrent waiters share the cached applied index, so that their polling does not compete with the writer
             // for the connection.
-            let ageMax = applied >= index ? Self.trustMilliseconds : Self.pollMilliseconds
+            let ageMax = applied >= index ? Self.cacheLifetimeMilliseconds : Self.pollMilliseconds
             let left = deadline.millisecondsLeft
             if known.map({ $0.age.milliseconds >= ageMax }) ?? true {
                 if applied < index { state.withLock { $0.applied?.age = Stopwatch(time) } }
                 applied = try await readIndex(within: max(left, Self.pollMilliseconds)) ?? 0
             }
             guard applied < index, left > 0, !Task.isCancelled else { return applied }
-            await advanced.wait(for: nil, after: version, atMost: min(left, Self.pollMilliseconds), by: time)
+            await indexAdvanced.wait(for: nil, after: version, atMost: min(left, Self.pollMilliseconds), by: time)
         }
     }
 
@@ -210,7 +212,7 @@ final class WALConnection: Sendable {
     private func readIndex(within milliseconds: Int64) async throws -> UInt64? {
         do {
             return try await time.run(within: min(milliseconds, 60_000)) {
-                try await self.read().position.index
+                try await self.readCursor().position.index
             }
         } catch is CancellationError {
             return nil
@@ -218,12 +220,12 @@ final class WALConnection: Sendable {
     }
 
     /// Reads the cursor outside a transaction, and wakes the tasks that wait for its index.
-    private func readCommitted() async throws -> DatabaseCursor {
+    private func readCommittedCursor() async throws -> DatabaseCursor {
         let statement = "SELECT \(Self.cursorColumn) FROM holdfast_position WHERE id = 1"
-        let cursor = try await query(statement).first.map(Self.cursor(from:)) ?? DatabaseCursor()
+        let cursor = try await query(statement).first.map(Self.parseCursor(from:)) ?? DatabaseCursor()
         let index = cursor.position.index
         let before = state.withLock { exchange(&$0.applied, with: (index, Stopwatch(time))) }
-        if before?.index != index { advanced.wakeAll() }
+        if before?.index != index { indexAdvanced.wakeAll() }
         return cursor
     }
 
@@ -231,7 +233,7 @@ final class WALConnection: Sendable {
     ///
     /// An error casts no doubt on the database, which may have rolled back by itself.
     private func rollBack() async -> Bool {
-        await Task { (try? await health.watching { try await backend.connection("ROLLBACK") }) != nil }.value
+        await Task { (try? await health.withStallDetection { try await backend.connection("ROLLBACK") }) != nil }.value
     }
 
     // MARK: The tables
@@ -253,9 +255,9 @@ final class WALConnection: Sendable {
         // service may lack.
         let tables = ["holdfast_position", "holdfast_requests"] + (backend.storesResults ? ["holdfast_results"] : [])
         for (table, statement) in zip(tables, Self.schema) {
-            if try await query(dialect.findTable(table)).isEmpty { try await query(statement) }
+            if try await query(dialect.tableExistsQuery(table)).isEmpty { try await query(statement) }
         }
-        if try await !query(dialect.findTable("holdfast_outbox")).isEmpty,
+        if try await !query(dialect.tableExistsQuery("holdfast_outbox")).isEmpty,
             try await !query("SELECT 'x' FROM holdfast_outbox LIMIT 1").isEmpty
         {
             throw HoldfastError.outboxNotEmpty
@@ -273,8 +275,8 @@ final class WALConnection: Sendable {
     private func restoredSession(_ dialect: SQLDialect, _ known: State) async throws -> WALTransaction.Session {
         let inspect: RegionService.Query = { try await self.inspect($0) }
         if dialect == .sqlite {
-            try await query(SQLiteSession.markTable)
-            if backend.hasDeferredViolations != nil { try await query(SQLiteForeignKeys.orphanTable) }
+            try await query(SQLiteSession.createNonceTable)
+            if backend.hasDeferredViolations != nil { try await query(SQLiteForeignKeys.createOrphanTable) }
         }
         switch (known.session, dialect) {
         case (nil, .sqlite): return .sqlite(try await SQLiteSession { try await self.query($0) })
@@ -282,14 +284,14 @@ final class WALConnection: Sendable {
         case (.sqlite(let session)?, _): return .sqlite(session)
         case (.postgres(let old)?, _):
             let session = try await old.reconnected(inspect)
-            try await query(session.reset)
+            try await query(session.resetStatement)
             return .postgres(session)
         }
     }
 
-    private static func cursor(from row: String) throws -> DatabaseCursor {
+    private static func parseCursor(from row: String) throws -> DatabaseCursor {
         let numbers = row.split(separator: " ").compactMap { Int64($0) }.map { UInt64(bitPattern: $0) }
-        guard numbers.count == 4, numbers[2] <= Int64.max else { throw HoldfastError.cursorRow(row) }
+        guard numbers.count == 4, numbers[2] <= Int64.max else { throw HoldfastError.malformedPositionRow(row) }
         let position = WALPosition(index: numbers[2], tag: numbers[3])
         return DatabaseCursor(deployment: numbers[0], log: numbers[1], position: position)
     }

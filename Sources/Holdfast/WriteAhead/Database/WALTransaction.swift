@@ -5,7 +5,7 @@ internal import ReplayStore
 /// An open transaction of a ``WALConnection``.
 ///
 /// A driver may reconnect between any two statements without an error, after which each statement commits by itself.
-/// Every statement that changes Holdfast's rows therefore has the condition ``isOpen``.
+/// Every statement that changes Holdfast's rows therefore has the condition ``isOpenCondition``.
 struct WALTransaction {
     /// What became of a write whose transaction is still open; unless it was applied, its changes were undone.
     enum Outcome {
@@ -55,13 +55,13 @@ struct WALTransaction {
     let connection: WALConnection
     var session: Session
     /// An SQL condition that holds only in this transaction.
-    let isOpen: String
+    let isOpenCondition: String
     /// The database's log ID and applied position, which the transaction advances.
     var cursor: DatabaseCursor
     /// On SQLite, the state of the foreign keys after the last write; nil before the first one.
     var foreignKeys: SQLiteForeignKeys?
     /// The position before the first write; nil until one is attempted.
-    var firstParent: WALPosition?
+    var startPosition: WALPosition?
 
     var dialect: SQLDialect { session.dialect }
 
@@ -73,22 +73,23 @@ struct WALTransaction {
     ///
     /// `isNew`: Whether the entry is not in the log yet, so that Holdfast's own safety checks may still reject it.
     mutating func apply(_ entry: WALEntry, isNew: Bool) async throws -> Outcome {
-        if firstParent == nil {
+        if startPosition == nil {
             switch session {
             case .sqlite(let session): foreignKeys = try await SQLiteForeignKeys(self, session)
-            case .postgres(let session): try await connection.query(session.reset)
+            case .postgres(let session): try await connection.query(session.resetStatement)
             }
-            firstParent = cursor.position
+            startPosition = cursor.position
         }
-        let outcome = try await attempt(entry, isNew: isNew)
-        // A session keeps the plans of triggers when a column's type changes, so the write may be valid in a new session.
-        // The callers repeat a failed write at the start of a transaction anyway, so only that attempt needs a retry.
-        guard case .rejected = outcome, dialect == .postgres, cursor.position == firstParent else { return outcome }
+        let outcome = try await applyInSavepoint(entry, isNew: isNew)
+        // A session keeps the plans of triggers when a column's type changes, so the write may be valid in a new
+        // session. The callers repeat a failed write at the start of a transaction anyway, so only that attempt needs a
+        // retry.
+        guard case .rejected = outcome, dialect == .postgres, cursor.position == startPosition else { return outcome }
         try await connection.query("DISCARD PLANS")
-        return try await attempt(entry, isNew: isNew)
+        return try await applyInSavepoint(entry, isNew: isNew)
     }
 
-    private mutating func attempt(_ entry: WALEntry, isNew: Bool) async throws -> Outcome {
+    private mutating func applyInSavepoint(_ entry: WALEntry, isNew: Bool) async throws -> Outcome {
         // This comes last before the function. If the transaction was lost, it fails on PostgreSQL, and begins another
         // on SQLite, so that the function's statements do not commit by themselves.
         try await connection.query("SAVEPOINT holdfast_write")
@@ -101,7 +102,7 @@ struct WALTransaction {
                 result = nil
             }
             if case .postgres(let session) = session {
-                _ = try await connection.backend.connection(session.reset)
+                _ = try await connection.backend.connection(session.resetStatement)
             }
             foreignKeys = try await foreignKeys?.checked(after: entry.write, isNew: isNew)
             isValid = true
@@ -111,24 +112,27 @@ struct WALTransaction {
         } catch {
             let cause = isValid ? .failure : await connection.cause(of: error)
             guard cause != .corruption else {
-                connection.corruption.found(error, by: .write(entry))
+                connection.corruption.record(error, during: .write(entry))
                 throw Aborted(kind: .corrupt, cause: error)
             }
-            return try await undo(after: error, hasReturned: hasReturned, isTransient: cause.isTransient)
+            return try await rollBackToSavepoint(after: error, hasReturned: hasReturned, isTransient: cause.isTransient)
         }
     }
 
-    private mutating func undo(after error: any Error, hasReturned: Bool, isTransient: Bool) async throws -> Outcome {
-        if isTransient { connection.health.doubt() }
+    private mutating func rollBackToSavepoint(after error: any Error, hasReturned: Bool, isTransient: Bool) async throws
+        -> Outcome
+    {
+        if isTransient { connection.health.markSuspect() }
         do {
-            if dialect == .sqlite { try await connection.query(SQLiteSession.flush) }
+            if dialect == .sqlite { try await connection.query(SQLiteSession.flushVirtualTables) }
             try await connection.query("ROLLBACK TO SAVEPOINT holdfast_write")
             try await connection.query("RELEASE SAVEPOINT holdfast_write")
             try await checkOpen()
         } catch _ {
-            // Only on SQLite can a write end the transaction. The temporary table shows that the connection is the same.
+            // Only on SQLite can a write end the transaction. The temporary table shows that the connection is the
+            // same.
             if dialect == .sqlite, !hasReturned, !isTransient,
-                (try? await connection.query("SELECT 'x' WHERE \(isOpen)")) != nil
+                (try? await connection.query("SELECT 'x' WHERE \(isOpenCondition)")) != nil
             {
                 throw Aborted(kind: .rejected, cause: error)
             }
@@ -142,14 +146,14 @@ struct WALTransaction {
             // The error may have been that of the procedure, which a migration can drop or hide from a role.
             if hasReturned { own.procedure = nil }
             session = .postgres(own)
-            try await connection.query(own.reset)
+            try await connection.query(own.resetStatement)
         }
         return isTransient ? .postponed(error) : .rejected(error)
     }
 
     /// Throws unless all statements so far have run in this transaction.
     func checkOpen() async throws {
-        guard try await !connection.query("SELECT 'x' WHERE \(isOpen)").isEmpty else { throw Lost() }
+        guard try await !connection.query("SELECT 'x' WHERE \(isOpenCondition)").isEmpty else { throw Lost() }
     }
 
     /// Stores the cursor, and the IDs and results of the applied entries; throws if the transaction was lost before.
@@ -159,7 +163,7 @@ struct WALTransaction {
         let updated = try await connection.query(
             """
             UPDATE holdfast_position SET (deployment, log, log_index, tag) = (\(values))
-            WHERE id = 1 AND \(isOpen) RETURNING 'x'
+            WHERE id = 1 AND \(isOpenCondition) RETURNING 'x'
             """
         )
         guard !updated.isEmpty else { throw Lost() }

@@ -41,7 +41,7 @@ extension WALCommand {
             bytes.append(region: region)
             bytes.append(bigEndian: report.log)
             bytes.append(cursor: report.cursor)
-            bytes.append(report.fits ? 1 : 0)
+            bytes.append(report.matchesLog ? 1 : 0)
             bytes.append(optional: report.through) { $0.append(place: $1) }
         }
         return bytes
