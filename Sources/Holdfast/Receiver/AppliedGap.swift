@@ -14,7 +14,7 @@ public struct AppliedGap: Sendable, Hashable {
 extension AppliedTable {
     /// Finds the gaps in the applied writes of `origins`, whose sequences must start at 1, as those of an outbox do.
     static func gaps(of origins: [RegionID], query: RegionService.Query) async throws -> [AppliedGap] {
-        let rows = try await query(select(origins)).compactMap { try parse($0).row }.sorted { $0.key < $1.key }
+        let rows = try await query(selectStatement(origins)).compactMap { try parse($0).row }.sorted { $0.key < $1.key }
         let floors = rows.filter { $0.key.kind == .floor }
         var gaps: [AppliedGap] = []
         var previous: AppliedRow?

@@ -28,11 +28,11 @@ public final class AppliedLedger: Sendable {
     public let path: String
     private let processID = System.processID
     private let queue: DispatchQueue
-    private let opened: Lock<OpenLedger?>
-    private let known: Lock<Known>
+    private let openLedger: Lock<OpenLedger?>
+    private let cachedStatus: Lock<CachedStatus>
 
     /// A copy of the highest epoch and of the fatal error, if any, that can be read without waiting for a transaction.
-    private struct Known: Sendable {
+    private struct CachedStatus: Sendable {
         var highestEpoch: UInt64
         var poison: HoldfastError?
     }
@@ -40,8 +40,8 @@ public final class AppliedLedger: Sendable {
     private init(_ path: String, _ queue: DispatchQueue, _ ledger: OpenLedger) {
         self.path = path
         self.queue = queue
-        opened = Lock(ledger)
-        known = Lock(Known(highestEpoch: ledger.core.epoch.highest))
+        openLedger = Lock(ledger)
+        cachedStatus = Lock(CachedStatus(highestEpoch: ledger.core.epoch.highest))
     }
 
     // MARK: Opening and closing
@@ -63,7 +63,9 @@ public final class AppliedLedger: Sendable {
         at path: String,
         mapSizeBytes: Int = AppliedLedger.mapSizeBytes
     ) async throws(HoldfastError) -> AppliedLedger {
-        try await begin(path) { () throws(HoldfastError) in try OpenLedger.create(path, mapSizeBytes) }
+        try await openOnQueue(path) { () throws(HoldfastError) in
+            try OpenLedger.create(at: path, mapSizeBytes: mapSizeBytes)
+        }
     }
 
     /// Opens the ledger at `path`.
@@ -89,10 +91,12 @@ public final class AppliedLedger: Sendable {
         mapSizeBytes: Int,
         limits: AppliedSet.Limits
     ) async throws(HoldfastError) -> AppliedLedger {
-        try await begin(path) { () throws(HoldfastError) in try OpenLedger.open(path, mapSizeBytes, limits) }
+        try await openOnQueue(path) { () throws(HoldfastError) in
+            try OpenLedger.open(at: path, mapSizeBytes: mapSizeBytes, limits: limits)
+        }
     }
 
-    private static func begin(
+    private static func openOnQueue(
         _ path: String,
         _ body: @escaping @Sendable () throws(HoldfastError) -> OpenLedger
     ) async throws(HoldfastError) -> AppliedLedger {
@@ -116,7 +120,7 @@ public final class AppliedLedger: Sendable {
     deinit { release() }
 
     private func release() {
-        opened.withLock { ledger in
+        openLedger.withLock { ledger in
             // Close the LMDB environment before unlocking the directory: the lock must outlive every use of the file.
             let directory = ledger?.directory
             let isPoisoned = ledger?.core.poison != nil
@@ -203,7 +207,7 @@ public final class AppliedLedger: Sendable {
     }
 
     /// The highest epoch that the ledger has stored; 0 before the first.
-    public var highestEpoch: UInt64 { known.withLock { $0.highestEpoch } }
+    public var highestEpoch: UInt64 { cachedStatus.withLock { $0.highestEpoch } }
 
     /// Throws if the sender's epoch is below the highest that the ledger has seen; otherwise stores it as the highest.
     ///
@@ -237,7 +241,7 @@ public final class AppliedLedger: Sendable {
                     + "Open ledgers after forking, in one process only."
             ).at(path)
         }
-        return try await Self.run(on: queue) { self.performNow(body) }.get()
+        return try await Self.run(on: queue) { self.performOnQueue(body) }.get()
     }
 
     /// Runs `body` on the dispatch queue `queue`, and returns its result.
@@ -260,21 +264,21 @@ public final class AppliedLedger: Sendable {
         return value
     }
 
-    private func performNow<Value>(
+    private func performOnQueue<Value>(
         _ body: (inout LedgerCore) throws(HoldfastError) -> Value
     ) -> Result<Value, HoldfastError> {
-        if let poison = known.withLock({ $0.poison }) { return .failure(poison) }
+        if let poison = cachedStatus.withLock({ $0.poison }) { return .failure(poison) }
         let result = Result { () throws(HoldfastError) in
-            try opened.withLock { (ledger) throws(HoldfastError) in
+            try openLedger.withLock { (ledger) throws(HoldfastError) in
                 guard var core = ledger?.core else {
                     throw HoldfastError(code: .closed, message: "The ledger has been closed. Reopen it to continue.")
                 }
                 // `body` changes a copy of the ledger's state. If it throws, the copy is discarded, but a fatal error
                 // (`poison`) is kept.
-                defer { if let poison = core.poison { known.withLock { $0.poison = poison.forLedger(path) } } }
+                defer { if let poison = core.poison { cachedStatus.withLock { $0.poison = poison.forLedger(path) } } }
                 let value = try body(&core)
                 ledger?.core = core
-                known.withLock { $0.highestEpoch = core.epoch.highest }
+                cachedStatus.withLock { $0.highestEpoch = core.epoch.highest }
                 return value
             }
         }

@@ -54,7 +54,7 @@ public struct AppliedSet: Sendable {
             return true
         }
 
-        mutating func noteStored() {
+        mutating func markClean() {
             seen.markClean()
             storedFloor = seen.floor
         }
@@ -63,7 +63,7 @@ public struct AppliedSet: Sendable {
     /// The maximum number of origins: 1,024.
     public static let originsMax = 1024
 
-    private var known: [RegionID: Origin] = [:]
+    private var byOrigin: [RegionID: Origin] = [:]
     /// The origins whose rows were loaded; nil if all were.
     private(set) var origins: Set<RegionID>?
     private let limits: Limits
@@ -93,36 +93,38 @@ public struct AppliedSet: Sendable {
         self.init(origins: origins.map { Set($0) }, limits: limits)
         for (origin, rows) in Dictionary(grouping: rows, by: { $0.key.origin }) {
             guard self.origins?.contains(origin) != false else {
-                throw .appliedRows(origin, "these rows were not requested")
+                throw .damagedAppliedRows(origin, "these rows were not requested")
             }
-            guard known.count < limits.origins else { throw .appliedOrigins(limits.origins, index: nil) }
-            known[origin] = try Self.load(origin, rows)
+            guard byOrigin.count < limits.origins else { throw .tooManyOrigins(limits.origins, index: nil) }
+            byOrigin[origin] = try Self.load(origin, rows)
         }
     }
 
     /// Adds the stored rows of one more origin to a set that was loaded for only some origins.
     mutating func load(_ origin: RegionID, _ rows: [AppliedRow]) throws(HoldfastError) {
-        known[origin] = try Self.load(origin, rows)
+        byOrigin[origin] = try Self.load(origin, rows)
         origins?.insert(origin)
     }
 
     private static func load(_ origin: RegionID, _ rows: [AppliedRow]) throws(HoldfastError) -> Origin {
         var floor: SeenRanges.Number?
         for row in rows where row.key.kind == .floor {
-            guard floor == nil else { throw .appliedRows(origin, "there are two floors") }
-            guard row.key.first == 0 else { throw .appliedRows(origin, "a floor begins at \(row.key.first), not at 0") }
+            guard floor == nil else { throw .damagedAppliedRows(origin, "there are two floors") }
+            guard row.key.first == 0 else {
+                throw .damagedAppliedRows(origin, "a floor begins at \(row.key.first), not at 0")
+            }
             floor = SeenRanges.Number(incarnation: row.key.incarnation, sequence: row.last)
         }
         var seen = SeenRanges(floor: floor)
         var previous: AppliedRow?
         for row in rows.filter({ $0.key.kind == .range }).sorted(by: { $0.key < $1.key }) {
             let shown = "\(row.key.first) to \(row.last) of incarnation \(row.key.incarnation)"
-            guard row.key.first <= row.last else { throw .appliedRows(origin, "a range is \(shown)") }
+            guard row.key.first <= row.last else { throw .damagedAppliedRows(origin, "a range is \(shown)") }
             if let floor, SeenRanges.Number(incarnation: row.key.incarnation, sequence: row.key.first) <= floor {
-                throw .appliedRows(origin, "the range \(shown) begins at or below the floor")
+                throw .damagedAppliedRows(origin, "the range \(shown) begins at or below the floor")
             }
             if let previous, previous.key.incarnation == row.key.incarnation, previous.last >= row.key.first {
-                throw .appliedRows(origin, "the range \(shown) overlaps the one before it")
+                throw .damagedAppliedRows(origin, "the range \(shown) overlaps the one before it")
             }
             seen.load(incarnation: row.key.incarnation, first: row.key.first, last: row.last)
             previous = row
@@ -135,7 +137,7 @@ public struct AppliedSet: Sendable {
     /// Whether the write with an identity was applied; `forgotten` if the rows of its origin were not loaded.
     public func standing(of identity: WriteIdentity) -> Standing {
         guard origins?.contains(identity.origin) != false else { return .forgotten }
-        guard let origin = known[identity.origin] else { return .new }
+        guard let origin = byOrigin[identity.origin] else { return .new }
         let number = SeenRanges.Number(identity)
         if origin.seen.isForgotten(number) { return .forgotten }
         return origin.seen.contains(number) ? .applied : .new
@@ -159,7 +161,9 @@ public struct AppliedSet: Sendable {
         case .new: return false
         case .applied: return true
         case .forgotten:
-            guard let floor = known[identity.origin]?.seen.floor else { throw .appliedOriginNotLoaded(identity, index) }
+            guard let floor = byOrigin[identity.origin]?.seen.floor else {
+                throw .appliedOriginNotLoaded(identity, index)
+            }
             throw .appliedBelowFloor(identity, floor: floor, index)
         }
     }
@@ -193,22 +197,22 @@ public struct AppliedSet: Sendable {
         var candidates: [Int] = []
         for (index, identity) in identities.enumerated() where try !isApplied(identity, index: index) {
             candidates.append(index)
-            if known[identity.origin] == nil { added.insert(identity.origin) }
-            guard known.count + added.count <= limits.origins else {
-                throw .appliedOrigins(limits.origins, index: index)
+            if byOrigin[identity.origin] == nil { added.insert(identity.origin) }
+            guard byOrigin.count + added.count <= limits.origins else {
+                throw .tooManyOrigins(limits.origins, index: index)
             }
         }
         var new: [Int] = []
         var touched: Set<RegionID> = []
         for index in candidates {
             let identity = identities[index]
-            let isNew = known[identity.origin, default: Origin(seen: SeenRanges(floor: nil))].add(identity)
+            let isNew = byOrigin[identity.origin, default: Origin(seen: SeenRanges(floor: nil))].add(identity)
             guard isNew else { continue }
             new.append(index)
             touched.insert(identity.origin)
         }
         for origin in touched {
-            known[origin]?.seen.trim(rangesMax: limits.ranges, incarnationsMax: limits.incarnations)
+            byOrigin[origin]?.seen.trim(rangesMax: limits.ranges, incarnationsMax: limits.incarnations)
         }
         return new
     }
@@ -219,7 +223,7 @@ public struct AppliedSet: Sendable {
     /// was last called.
     public mutating func takeChanges() -> AppliedChanges {
         var changes = AppliedChanges()
-        for (name, origin) in known where origin.seen.hasChanges {
+        for (name, origin) in byOrigin where origin.seen.hasChanges {
             for (number, last) in origin.seen.changes {
                 let row = AppliedRow(
                     origin: name,
@@ -237,7 +241,7 @@ public struct AppliedSet: Sendable {
                 changes.removed.removeAll { $0 == row.key }
                 changes.stored.append(row)
             }
-            known[name]?.noteStored()
+            byOrigin[name]?.markClean()
         }
         changes.removed.sort()
         changes.stored.sort { $0.key < $1.key }
@@ -247,7 +251,7 @@ public struct AppliedSet: Sendable {
     /// Every row of the set, sorted by key, including the changes that were not taken yet.
     public var rows: [AppliedRow] {
         var rows: [AppliedRow] = []
-        for (name, origin) in known {
+        for (name, origin) in byOrigin {
             if let floor = origin.seen.floor { rows.append(.floor(name, floor)) }
             origin.seen.forEachRange { incarnation, first, last in
                 rows.append(AppliedRow(origin: name, incarnation: incarnation, first: first, last: last))

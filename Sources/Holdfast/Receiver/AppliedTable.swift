@@ -52,8 +52,8 @@ public enum AppliedTable {
         query: (_ statement: String) throws -> [String],
         effect: (_ new: [OutstandingWrite]) throws -> Value
     ) throws -> Value {
-        _ = try query(lock)
-        let step = try Step(writes, epoch, rows: query(select(writes.map(\.origin))))
+        _ = try query(lockStatement)
+        let step = try BatchPlan(writes, epoch, rows: query(selectStatement(writes.map(\.origin))))
         let claimed = try RequestTable.claimStatements(step.new.map(\.clock)).flatMap(query)
         let value = try effect(RequestTable.deduplicated(step.new, claimed: claimed))
         for statement in step.statements { _ = try query(statement) }
@@ -68,8 +68,8 @@ public enum AppliedTable {
         query: (_ statement: String) async throws -> [String],
         effect: (_ new: [OutstandingWrite]) async throws -> Value
     ) async throws -> Value {
-        _ = try await query(lock)
-        let step = try Step(writes, epoch, rows: await query(select(writes.map(\.origin))))
+        _ = try await query(lockStatement)
+        let step = try BatchPlan(writes, epoch, rows: await query(selectStatement(writes.map(\.origin))))
         var claimed: [String] = []
         for claim in RequestTable.claimStatements(step.new.map(\.clock)) { claimed += try await query(claim) }
         let value = try await effect(RequestTable.deduplicated(step.new, claimed: claimed))
@@ -82,18 +82,18 @@ public enum AppliedTable {
     /// The statement that locks the sentinel row, which has an empty origin and holds the highest epoch.
     ///
     /// `apply` runs it first, so only one transaction at a time reads and changes the table's other rows.
-    private static let lock = upsert(epochRow(0), last: "holdfast_applied.last")
+    private static let lockStatement = upsertStatement(epochRow(0), last: "holdfast_applied.last")
 
     private static func epochRow(_ epoch: UInt64) -> String { "('', 2, 0, 0, \(Int64(bitPattern: epoch)))" }
 
-    private static func upsert(_ rows: String, last: String = "excluded.last") -> String {
+    private static func upsertStatement(_ rows: String, last: String = "excluded.last") -> String {
         """
         INSERT INTO holdfast_applied (origin, kind, incarnation, first, last) VALUES \(rows)
         ON CONFLICT (origin, kind, incarnation, first) DO UPDATE SET last = \(last)
         """
     }
 
-    static func select(_ origins: [RegionID]) -> String {
+    static func selectStatement(_ origins: [RegionID]) -> String {
         // Region names contain no characters that need escaping in SQL.
         let origins = Set(origins).sorted().map { ", '\($0)'" }.joined()
         return """
@@ -102,22 +102,23 @@ public enum AppliedTable {
             """
     }
 
-    /// Parses a result row of ``select(_:)``, which is either a row of applied identities or the highest epoch.
+    /// Parses a result row of ``selectStatement(_:)``, which is either a row of applied identities or the highest
+    /// epoch.
     static func parse(_ row: String) throws(HoldfastError) -> (row: AppliedRow?, epoch: UInt64?) {
         let fields = row.split(separator: " ", omittingEmptySubsequences: false)
         let numbers = fields.dropFirst().compactMap { Int64($0) }.map { UInt64(bitPattern: $0) }
-        guard numbers.count == 4 else { throw .appliedTable(row) }
+        guard numbers.count == 4 else { throw .malformedAppliedRow(row) }
         guard !fields[0].isEmpty else { return (nil, numbers[3]) }
         guard let origin = RegionID(utf8: fields[0].utf8),
             let kind = UInt8(exactly: numbers[0]).flatMap({ AppliedRow.Kind(rawValue: $0) })
-        else { throw .appliedTable(row) }
+        else { throw .malformedAppliedRow(row) }
         return (
             AppliedRow(kind: kind, origin: origin, incarnation: numbers[1], first: numbers[2], last: numbers[3]), nil
         )
     }
 
     /// The plan for a batch: which writes are new, and how to record them.
-    private struct Step {
+    private struct BatchPlan {
         var new: [OutstandingWrite]
         /// The SQL statements that record the new writes as applied, and store the sender's epoch if it is higher.
         var statements: [String]
@@ -142,7 +143,7 @@ public enum AppliedTable {
                 WHERE (origin, kind, incarnation, first) IN (VALUES \(keys))
                 """
             }
-            statements = deletions + valueLists(stored).map { AppliedTable.upsert($0) }
+            statements = deletions + valueLists(stored).map { AppliedTable.upsertStatement($0) }
         }
 
         /// The SQL values of a key; the numbers are stored as signed bit patterns.

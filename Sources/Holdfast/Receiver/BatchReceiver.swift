@@ -39,7 +39,7 @@ public final class BatchReceiver: Sendable {
 
     private let headers: [String: String]
     private let bodyBytesMax: Int
-    let order: StreamOrder
+    let reorderBuffer: ReorderBuffer
 
     private static let streamBytesMax = 64
 
@@ -53,13 +53,13 @@ public final class BatchReceiver: Sendable {
         self.init(
             window: window,
             bodyBytesMax: bodyBytesMax,
-            StreamOrder(heldBytesMax: heldBytesMax, time: SystemTime())
+            ReorderBuffer(heldBytesMax: heldBytesMax, time: SystemTime())
         )
     }
 
-    init(window: Int, bodyBytesMax: Int, _ order: StreamOrder) {
+    init(window: Int, bodyBytesMax: Int, _ reorderBuffer: ReorderBuffer) {
         headers = [DeliveryHeader.acceptEncoding: "zstd", DeliveryHeader.window: "\(max(1, window))"]
-        (self.bodyBytesMax, self.order) = (max(0, bodyBytesMax), order)
+        (self.bodyBytesMax, self.reorderBuffer) = (max(0, bodyBytesMax), reorderBuffer)
     }
 
     /// Handles one request, and passes its entries to `apply` once all earlier entries of their queue are applied.
@@ -88,8 +88,8 @@ public final class BatchReceiver: Sendable {
         }
         if let last = entries.last {
             var applied: UInt64?
-            if let stream { order.begin(stream) }
-            defer { if let stream { order.end(stream, through: applied) } }
+            if let stream { reorderBuffer.beginBatch(of: stream) }
+            defer { if let stream { reorderBuffer.endBatch(of: stream, through: applied) } }
             try await apply(entries)
             applied = last.position
         }
@@ -117,7 +117,7 @@ public final class BatchReceiver: Sendable {
                     reason: "\(DeliveryHeader.after) needs a position and \(DeliveryHeader.stream)."
                 )
             }
-            guard await order.wait(for: position, of: stream, bytes: body.count) else {
+            guard await reorderBuffer.wait(for: position, of: stream, bytes: body.count) else {
                 throw Refusal(
                     status: 425,
                     reason: "This process has not applied position \(position). Send the earlier entries first."

@@ -8,7 +8,7 @@ internal import ReplayStore
 ///
 /// This is a value type: a transaction changes a copy, which replaces the original only after the commit.
 struct LedgerCore: Sendable {
-    static let dataName = "ledger.mdb"
+    static let dataFileName = "ledger.mdb"
 
     let environment: Environment
     let file: File
@@ -22,7 +22,7 @@ struct LedgerCore: Sendable {
     /// The error that all later calls throw once the ledger is poisoned; nil while it works.
     private(set) var poison: HoldfastError?
     /// The identities of the files when they were opened, to detect that they were moved or replaced.
-    private let place: OpenFiles
+    private let openFiles: OpenFiles
     private let limits: AppliedSet.Limits
 
     init(
@@ -38,7 +38,7 @@ struct LedgerCore: Sendable {
         self.tables = tables
         self.epoch = epoch
         lastTransaction = last
-        place = OpenFiles(file, of: "ledger", kept: "applied")
+        openFiles = OpenFiles(file, of: "ledger", kept: "applied")
         self.limits = limits
         pageSize = try engine { () throws(LMDBError) in try environment.pageSize() }
         applied = AppliedSet(origins: [], limits: limits)
@@ -52,22 +52,22 @@ struct LedgerCore: Sendable {
         epoch sender: UInt64?,
         _ body: ([OutstandingWrite], inout LedgerState) throws(HoldfastError) -> Value
     ) throws(HoldfastError) -> Value {
-        if let gone = place.missingFileError { throw gone }
+        if let error = openFiles.missingFileError { throw error }
         let lmdb = try engine { () throws(LMDBError) in try environment.beginWrite() }
-        try checkAlone(last: lmdb.number - 1)
+        try checkNoForeignWriter(lastTransaction: lmdb.number - 1)
         let isHigher = try sender.map { (sender) throws(HoldfastError) in try epoch.admit(sender) } ?? false
-        try load(writes, lmdb)
+        try loadIdentities(for: writes, in: lmdb)
         let new = try insert(writes)
         var state = LedgerState(lmdb, tables.state)
         let value = try body(new, &state)
-        try store(&state)
+        try storeIdentities(in: &state)
         if isHigher {
             let fields = Key.number(epoch.highest)
             let sealed = Row.seal(fields, key: LedgerRow.epochKey, in: LedgerTable.ledger)
             try state.put(sealed, for: LedgerRow.epochKey, in: tables.ledger)
         }
         if let failure = state.failure { throw failure }
-        guard state.changes > 0 else { return value }
+        guard state.changeCount > 0 else { return value }
         try commit(state)
         return value
     }
@@ -82,8 +82,8 @@ struct LedgerCore: Sendable {
     /// Returns the writes that have not been applied, in order; of several with the same identity, only the first.
     mutating func filter(_ writes: [OutstandingWrite]) throws(HoldfastError) -> [OutstandingWrite] {
         // The caller is about to apply the new writes, so check that the ledger has not been moved or replaced.
-        if let gone = place.missingFileError { throw gone }
-        try load(writes, try beginRead())
+        if let error = openFiles.missingFileError { throw error }
+        try loadIdentities(for: writes, in: try beginRead())
         // Mark the writes as applied in a throwaway copy, which finds the new ones without recording them. The rows
         // that were just loaded stay cached in `self`.
         var copy = self
@@ -92,14 +92,14 @@ struct LedgerCore: Sendable {
 
     private mutating func beginRead() throws(HoldfastError) -> Transaction {
         let lmdb = try engine { () throws(LMDBError) in try environment.beginRead() }
-        try checkAlone(last: lmdb.number)
+        try checkNoForeignWriter(lastTransaction: lmdb.number)
         return lmdb
     }
 
     /// Poisons the ledger and throws if another process has committed to the file, which makes the cache stale.
-    private mutating func checkAlone(last: UInt64) throws(HoldfastError) {
+    private mutating func checkNoForeignWriter(lastTransaction last: UInt64) throws(HoldfastError) {
         guard last != lastTransaction else { return }
-        let foreign = place.foreignWriterError
+        let foreign = openFiles.foreignWriterError
         poison = .ledgerPoisoned(by: foreign)
         throw foreign
     }
@@ -109,12 +109,12 @@ struct LedgerCore: Sendable {
     /// Marks the writes as applied, and returns the new ones.
     private mutating func insert(_ writes: [OutstandingWrite]) throws(HoldfastError) -> [OutstandingWrite] {
         let new = try applied.insert(writes.map(\.identity))
-        if new.count < writes.count { try Self.checkRepeated(writes, new) }
+        if new.count < writes.count { try Self.checkIdentityConflicts(in: writes, new: new) }
         return new.map { writes[$0] }
     }
 
     /// Refuses two different writes with the same identity, because only the first would be applied.
-    private static func checkRepeated(_ writes: [OutstandingWrite], _ new: [Int]) throws(HoldfastError) {
+    private static func checkIdentityConflicts(in writes: [OutstandingWrite], new: [Int]) throws(HoldfastError) {
         var first: [WriteIdentity: Int] = [:]
         for index in new { first[writes[index].identity] = index }
         for (index, write) in writes.enumerated() {
@@ -126,7 +126,9 @@ struct LedgerCore: Sendable {
     /// Loads the applied identities of the writes' origins into the cache, unless they are there already.
     ///
     /// It throws if there are more writes than one call may have.
-    private mutating func load(_ writes: [OutstandingWrite], _ lmdb: borrowing Transaction) throws(HoldfastError) {
+    private mutating func loadIdentities(for writes: [OutstandingWrite], in lmdb: borrowing Transaction)
+        throws(HoldfastError)
+    {
         try StoreLimits.checkCall(writes.count)
         let wanted = Set(writes.map(\.origin))
         var missing = wanted.subtracting(applied.origins ?? [])
@@ -144,20 +146,20 @@ struct LedgerCore: Sendable {
         var rows: [AppliedRow] = []
         let floorKey = Key.seenFloor(origin)
         if let value = try engine({ () throws(LMDBError) in try lmdb.value(of: floorKey, in: tables.applied) }) {
-            rows.append(try Self.row(floorKey, value.span))
+            rows.append(try Self.decodeRow(key: floorKey, value: value.span))
         }
         let start = Key.seenRange(origin, incarnation: 0, first: 0)
         let prefix = start.dropLast(16)
         try lmdb.scan(tables.applied, from: start) { (key, value) throws(HoldfastError) in
             guard key.starts(with: prefix) else { return false }
-            rows.append(try Self.row(key, value))
+            rows.append(try Self.decodeRow(key: key, value: value))
             return true
         }
         return rows
     }
 
-    private static func row(_ key: [UInt8], _ value: Span<UInt8>) throws(HoldfastError) -> AppliedRow {
-        let pair = try ledgerFormat("A row of applied writes") { () throws(FormatError) in try AppliedPair(key, value)
+    private static func decodeRow(key: [UInt8], value: Span<UInt8>) throws(HoldfastError) -> AppliedRow {
+        let pair = try decodingLedger("A row of applied writes") { () throws(FormatError) in try AppliedPair(key, value)
         }
         switch pair {
         case .range(let origin, let incarnation, let first, let last):
@@ -168,7 +170,7 @@ struct LedgerCore: Sendable {
     }
 
     /// Writes the changes of the cached set of applied identities to the ledger's table `applied`.
-    private mutating func store(_ state: inout LedgerState) throws(HoldfastError) {
+    private mutating func storeIdentities(in state: inout LedgerState) throws(HoldfastError) {
         let changes = applied.takeChanges()
         for key in changes.removed { try state.delete(Self.key(of: key), in: tables.applied) }
         for row in changes.stored {
@@ -192,7 +194,7 @@ struct LedgerCore: Sendable {
     // MARK: Committing
 
     private mutating func commit(_ state: consuming LedgerState) throws(HoldfastError) {
-        try extend(changes: state.changes, bytes: state.bytes)
+        try extendFile(changes: state.changeCount, bytes: state.bytesWritten)
         let last = lastTransaction
         do throws(LMDBError) {
             try state.commit()
@@ -217,11 +219,11 @@ struct LedgerCore: Sendable {
     ///
     /// LMDB does not write pages that a transaction has allocated and freed again. So the file could end before its
     /// last page, which would look like a truncated file.
-    private func extend(changes: Int, bytes: Int) throws(HoldfastError) {
+    private func extendFile(changes: Int, bytes: Int) throws(HoldfastError) {
         let used = Int(try engine { () throws(LMDBError) in try environment.usedBytes() })
         // Estimate the worst case: each change copies the pages on the path to its leaf, splits some of them, and adds
         // to LMDB's list of free pages.
-        let end = used + 2 * bytes + (changes + 1) * Self.pagesOfChange * pageSize
+        let end = used + 2 * bytes + (changes + 1) * Self.pagesPerChange * pageSize
         let limit = System.fileSizeMax
         guard Int64(end) <= limit else {
             throw .full(
@@ -234,15 +236,15 @@ struct LedgerCore: Sendable {
         let size = Int(try system { () throws(SystemError) in try file.size() })
         if size < end {
             try system { () throws(SystemError) in
-                try file.truncate(to: min(Int64(end + Self.aheadBytes), limit))
+                try file.truncate(to: min(Int64(end + Self.growthStepBytes), limit))
             }
         } else if size > end + Self.surplusBytesMax {
             try system { () throws(SystemError) in try file.truncate(to: Int64(end)) }
         }
     }
 
-    private static let pagesOfChange = 8
-    private static let aheadBytes = 1 << 20
+    private static let pagesPerChange = 8
+    private static let growthStepBytes = 1 << 20
     private static let surplusBytesMax = 64 << 20
 }
 

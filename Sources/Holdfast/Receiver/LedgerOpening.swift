@@ -11,27 +11,30 @@ struct OpenLedger: Sendable {
     var core: LedgerCore
     let directory: StoreDirectory
 
-    private static let ownNames: Set<String> = ["LOCK", LedgerCore.dataName, LedgerCore.dataName + "-lock"]
+    private static let ledgerFileNames: Set<String> = [
+        "LOCK", LedgerCore.dataFileName, LedgerCore.dataFileName + "-lock",
+    ]
 
     /// Creates a ledger in an empty or missing directory.
-    static func create(_ path: String, _ mapSizeBytes: Int) throws(HoldfastError) -> OpenLedger {
+    static func create(at path: String, mapSizeBytes: Int) throws(HoldfastError) -> OpenLedger {
         try DataFile.checkLibrary()
         if !FileSystem.exists(path) {
             try system { () throws(SystemError) in try FileSystem.makeDirectory(path) }
         }
-        let directory = try hold(path)
+        let directory = try lockDirectory(path)
         let names = try system { () throws(SystemError) in try FileSystem.occupants(of: path) }
-        guard names.allSatisfy(ownNames.contains) else {
+        guard names.allSatisfy(ledgerFileNames.contains) else {
             throw HoldfastError(
                 code: .alreadyExists,
                 message: "The directory '\(path)' is not empty. Choose a new one."
             )
         }
-        let isThere = FileSystem.exists(path + "/" + LedgerCore.dataName)
-        guard isThere || !directory.hadStore else {
+        let hasDataFile = FileSystem.exists(path + "/" + LedgerCore.dataFileName)
+        guard hasDataFile || !directory.hadStore else {
             throw HoldfastError(
                 code: .damaged,
-                message: "The ledger in '\(path)' has lost its file \(LedgerCore.dataName). Search for the file, or "
+                message:
+                    "The ledger in '\(path)' has lost its file \(LedgerCore.dataFileName). Search for the file, or "
                     + "for a missing mount. To start with a new ledger, choose another directory."
             )
         }
@@ -41,50 +44,50 @@ struct OpenLedger: Sendable {
         // creation can be distinguished from a damaged ledger: see ``DataFile/isUninitialised(_:)``.
         try system { () throws(SystemError) in try file.sync() }
         let lmdb = try engine { () throws(LMDBError) in try environment.beginWrite() }
-        guard try tables(lmdb) == nil else {
+        guard try openTables(lmdb) == nil else {
             throw HoldfastError(code: .alreadyExists, message: "There is a ledger at '\(path)' already. Open it.")
         }
         do throws(HoldfastError) {
-            let core = try makeTables(lmdb, environment, file)
+            let core = try createTables(lmdb, environment, file)
             try system { () throws(SystemError) in try FileSystem.syncDirectory(path) }
             try system { () throws(SystemError) in try FileSystem.syncDirectoryEntry(of: path) }
             try directory.recordStoreExists()
             return OpenLedger(core: core, directory: directory)
         } catch {
             // Creation failed: remove the file, even if the commit succeeded.
-            try? FileSystem.remove(path + "/" + LedgerCore.dataName)
+            try? FileSystem.remove(path + "/" + LedgerCore.dataFileName)
             throw error
         }
     }
 
     /// Opens the ledger in a directory.
     static func open(
-        _ path: String,
-        _ mapSizeBytes: Int,
-        _ limits: AppliedSet.Limits
+        at path: String,
+        mapSizeBytes: Int,
+        limits: AppliedSet.Limits
     ) throws(HoldfastError) -> OpenLedger {
-        let data = path + "/" + LedgerCore.dataName
+        let data = path + "/" + LedgerCore.dataFileName
         guard FileSystem.exists(data) else {
-            let wasThere = FileSystem.exists(path + "/LOCK")
+            let hasLockFile = FileSystem.exists(path + "/LOCK")
             throw HoldfastError(
                 code: .notFound,
-                message: wasThere
+                message: hasLockFile
                     ? "'\(data)' is missing, but the LOCK file shows that the directory has been used. Do not "
                         + "create a new ledger: it would apply every write again. Search for the file, or for a "
                         + "missing mount."
                     : "There is no ledger here: '\(data)' does not exist. Call 'create' to make one."
             )
         }
-        let directory = try hold(path)
+        let directory = try lockDirectory(path)
         let (environment, file) = try openEnvironment(path, directory, mapSizeBytes)
         let lmdb = try engine { () throws(LMDBError) in try environment.beginWrite() }
-        guard let tables = try self.tables(lmdb) else {
+        guard let tables = try self.openTables(lmdb) else {
             throw HoldfastError(
                 code: .notFound,
                 message: "There is no ledger here: its creation in '\(path)' was interrupted. Call 'create' again."
             )
         }
-        let epoch = try epoch(lmdb, tables)
+        let epoch = try readEpoch(lmdb, tables)
         let last = lmdb.number - 1
         // Commit, because an abort would close the tables that this transaction has opened. Nothing is written.
         do throws(LMDBError) {
@@ -98,8 +101,8 @@ struct OpenLedger: Sendable {
     }
 
     /// Locks the directory; warnings go to the default logger of a store.
-    private static func hold(_ path: String) throws(HoldfastError) -> StoreDirectory {
-        try StoreDirectory.lock(path, data: LedgerCore.dataName) { StoreOptions.standard.logger.notice("\($0)") }
+    private static func lockDirectory(_ path: String) throws(HoldfastError) -> StoreDirectory {
+        try StoreDirectory.lock(path, data: LedgerCore.dataFileName) { StoreOptions.standard.logger.notice("\($0)") }
     }
 
     private static func openEnvironment(
@@ -107,7 +110,7 @@ struct OpenLedger: Sendable {
         _ directory: StoreDirectory,
         _ mapSizeBytes: Int
     ) throws(HoldfastError) -> (Environment, File) {
-        let data = path + "/" + LedgerCore.dataName
+        let data = path + "/" + LedgerCore.dataFileName
         try directory.lockDataFile(data)
         let file = try system { () throws(SystemError) in try File(regular: data, O_RDWR) }
         if try DataFile.isUninitialised(file) {
@@ -142,14 +145,15 @@ struct OpenLedger: Sendable {
         return (environment, file)
     }
 
-    private static func makeTables(
+    private static func createTables(
         _ began: consuming Transaction,
         _ environment: Environment,
         _ file: File
     ) throws(HoldfastError) -> LedgerCore {
         var lmdb = began
-        guard let ledger = try table(.ledger, lmdb, create: true),
-            let applied = try table(.applied, lmdb, create: true), let state = try table(.state, lmdb, create: true)
+        guard let ledger = try openTable(.ledger, lmdb, create: true),
+            let applied = try openTable(.applied, lmdb, create: true),
+            let state = try openTable(.state, lmdb, create: true)
         else { preconditionFailure("a table that is to be made is there") }
         let tables = LedgerTables(ledger: ledger, applied: applied, state: state)
         let value = Row.seal(LedgerRow.format(), key: LedgerRow.formatKey, in: LedgerTable.ledger)
@@ -164,7 +168,7 @@ struct OpenLedger: Sendable {
         return try LedgerCore(environment, file, tables, epoch: FencingEpoch(), last: last, limits: limits)
     }
 
-    private static func table(
+    private static func openTable(
         _ table: LedgerTable,
         _ lmdb: borrowing Transaction,
         create: Bool = false
@@ -173,21 +177,21 @@ struct OpenLedger: Sendable {
     }
 
     /// Opens the ledger's three LMDB tables; nil if the creation of the ledger has not been committed.
-    private static func tables(_ lmdb: borrowing Transaction) throws(HoldfastError) -> LedgerTables? {
-        guard let ledger = try table(.ledger, lmdb) else { return nil }
+    private static func openTables(_ lmdb: borrowing Transaction) throws(HoldfastError) -> LedgerTables? {
+        guard let ledger = try openTable(.ledger, lmdb) else { return nil }
         try checkFormat(lmdb, ledger)
-        guard let applied = try table(.applied, lmdb), let state = try table(.state, lmdb) else {
-            throw .ledgerRow("A table", FormatError("it is missing"))
+        guard let applied = try openTable(.applied, lmdb), let state = try openTable(.state, lmdb) else {
+            throw .damagedLedgerRow("A table", FormatError("it is missing"))
         }
         return LedgerTables(ledger: ledger, applied: applied, state: state)
     }
 
     /// Refuses a newer format before anything else is read, because the other rows may have changed with it.
     private static func checkFormat(_ lmdb: borrowing Transaction, _ ledger: Database) throws(HoldfastError) {
-        guard let fields = try row(LedgerRow.formatKey, lmdb, ledger) else {
-            throw .ledgerRow("The row 'format'", FormatError("it is missing"))
+        guard let fields = try readRow(LedgerRow.formatKey, lmdb, ledger) else {
+            throw .damagedLedgerRow("The row 'format'", FormatError("it is missing"))
         }
-        let version = try ledgerFormat("The row 'format'") { () throws(FormatError) in
+        let version = try decodingLedger("The row 'format'") { () throws(FormatError) in
             try LedgerRow.format(decoding: fields.span)
         }
         guard version <= LedgerRow.currentVersion else {
@@ -199,17 +203,17 @@ struct OpenLedger: Sendable {
         }
     }
 
-    private static func epoch(
+    private static func readEpoch(
         _ lmdb: borrowing Transaction,
         _ tables: LedgerTables
     ) throws(HoldfastError) -> FencingEpoch {
-        guard let fields = try row(LedgerRow.epochKey, lmdb, tables.ledger) else { return FencingEpoch() }
-        return try ledgerFormat("The row 'epoch'") { () throws(FormatError) in
+        guard let fields = try readRow(LedgerRow.epochKey, lmdb, tables.ledger) else { return FencingEpoch() }
+        return try decodingLedger("The row 'epoch'") { () throws(FormatError) in
             FencingEpoch(highest: try Key.number(from: fields.span))
         }
     }
 
-    private static func row(
+    private static func readRow(
         _ key: [UInt8],
         _ lmdb: borrowing Transaction,
         _ ledger: Database
@@ -217,7 +221,7 @@ struct OpenLedger: Sendable {
         guard let value = try engine({ () throws(LMDBError) in try lmdb.value(of: key, in: ledger) }) else {
             return nil
         }
-        return try ledgerFormat("The row '\(String(decoding: key, as: UTF8.self))'") { () throws(FormatError) in
+        return try decodingLedger("The row '\(String(decoding: key, as: UTF8.self))'") { () throws(FormatError) in
             try Row.open(value.span, key: key, in: LedgerTable.ledger)
         }
     }

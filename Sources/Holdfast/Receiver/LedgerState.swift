@@ -17,9 +17,9 @@ public struct LedgerState: ~Copyable {
     var lmdb: Transaction
     private let table: Database
     /// The number of key-value pairs that this transaction has set or removed.
-    private(set) var changes = 0
+    private(set) var changeCount = 0
     /// The total size of the keys and values that this transaction has set, in bytes.
-    private(set) var bytes = 0
+    private(set) var bytesWritten = 0
     /// The first LMDB error in this transaction; if set, the transaction must not commit, even if the receiver's
     /// closure has ignored the error.
     private(set) var failure: HoldfastError?
@@ -41,7 +41,7 @@ public struct LedgerState: ~Copyable {
         guard let stored = try engine({ () throws(LMDBError) in try lmdb.value(of: key, in: table) }) else {
             return nil
         }
-        return try Self.open(key, stored.span)
+        return try Self.verifiedValue(key: key, stored: stored.span)
     }
 
     /// The value of a key, both as text in UTF-8; nil when there is none.
@@ -66,12 +66,12 @@ public struct LedgerState: ~Copyable {
         try lmdb.scan(table, from: start) { (found, value) throws(HoldfastError) in
             // An overlong start key was truncated, so the first keys found can sort before it.
             if found.lexicographicallyPrecedes(key) { return true }
-            return try body(found, try Self.open(found, value))
+            return try body(found, try Self.verifiedValue(key: found, stored: value))
         }
     }
 
-    private static func open(_ key: [UInt8], _ stored: Span<UInt8>) throws(HoldfastError) -> [UInt8] {
-        try ledgerFormat("A value in the state") { () throws(FormatError) in
+    private static func verifiedValue(key: [UInt8], stored: Span<UInt8>) throws(HoldfastError) -> [UInt8] {
+        try decodingLedger("A value in the state") { () throws(FormatError) in
             try Row.open(stored, key: key, in: LedgerTable.state)
         }
     }
@@ -100,14 +100,14 @@ public struct LedgerState: ~Copyable {
                 limit: "valueSizeMax"
             )
         }
-        guard bytes + key.count + value.count <= Self.transactionBytesMax else {
+        guard bytesWritten + key.count + value.count <= Self.transactionBytesMax else {
             throw .tooLarge(
                 "A transaction sets at most \(Self.transactionBytesMax) bytes. Apply fewer writes in each call.",
                 index: nil,
                 limit: "transactionBytesMax"
             )
         }
-        bytes += key.count + value.count
+        bytesWritten += key.count + value.count
         try put(Row.seal(value, key: key, in: LedgerTable.state), for: key, in: table)
     }
 
@@ -149,9 +149,9 @@ public struct LedgerState: ~Copyable {
     mutating func put(_ value: [UInt8], for key: [UInt8], in table: Database) throws(HoldfastError) {
         do throws(LMDBError) {
             try lmdb.put(key, value.span, in: table)
-            changes += 1
+            changeCount += 1
         } catch {
-            throw failed(error)
+            throw recordFailure(error)
         }
     }
 
@@ -160,14 +160,14 @@ public struct LedgerState: ~Copyable {
     mutating func delete(_ key: [UInt8], in table: Database) throws(HoldfastError) -> Bool {
         do throws(LMDBError) {
             let isRemoved = try lmdb.delete(key, in: table)
-            if isRemoved { changes += 1 }
+            if isRemoved { changeCount += 1 }
             return isRemoved
         } catch {
-            throw failed(error)
+            throw recordFailure(error)
         }
     }
 
-    private mutating func failed(_ error: LMDBError) -> HoldfastError {
+    private mutating func recordFailure(_ error: LMDBError) -> HoldfastError {
         let mapped = HoldfastError(error)
         failure = failure ?? mapped
         return mapped

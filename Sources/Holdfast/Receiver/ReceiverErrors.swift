@@ -7,7 +7,7 @@ internal import ReplayStore
 // The errors of the types with which a receiver deduplicates writes: `AppliedSet`, `AppliedTable` and `AppliedLedger`.
 
 extension HoldfastError {
-    static func appliedRows(_ origin: RegionID, _ what: String) -> Self {
+    static func damagedAppliedRows(_ origin: RegionID, _ what: String) -> Self {
         Self(
             code: .damaged,
             message: "The rows of the applied writes of origin '\(origin)' are damaged: \(what). Nothing was changed. "
@@ -16,7 +16,7 @@ extension HoldfastError {
         )
     }
 
-    static func appliedTable(_ row: String) -> Self {
+    static func malformedAppliedRow(_ row: String) -> Self {
         Self(
             code: .damaged,
             message: "The table holdfast_applied has a row that Holdfast did not write: '\(row)'. Nothing was changed. "
@@ -24,7 +24,7 @@ extension HoldfastError {
         )
     }
 
-    static func appliedOrigins(_ limit: Int, index: Int?) -> Self {
+    static func tooManyOrigins(_ limit: Int, index: Int?) -> Self {
         var error = Self.full(
             nil,
             limit: .origins,
@@ -76,7 +76,7 @@ extension HoldfastError {
     }
 
     /// The error for a row or table of a ledger that is missing or cannot be decoded; `what` names it.
-    static func ledgerRow(_ what: String, _ error: FormatError) -> Self {
+    static func damagedLedgerRow(_ what: String, _ error: FormatError) -> Self {
         Self(
             code: .damaged,
             message: "\(what) of the ledger is damaged: \(error.description). Nothing was changed. " + ledgerAdvice
@@ -134,13 +134,13 @@ extension HoldfastError {
 }
 
 /// Runs a decoder, and reports its failure as damage to the part of the ledger that `what` names.
-func ledgerFormat<Result>(
+func decodingLedger<Result>(
     _ what: @autoclosure () -> String,
     _ body: () throws(FormatError) -> Result
 ) throws(HoldfastError) -> Result {
     do throws(FormatError) {
         return try body()
     } catch {
-        throw .ledgerRow(what(), error)
+        throw .damagedLedgerRow(what(), error)
     }
 }

@@ -15,7 +15,7 @@ import Testing
     private let applied = Lock<[UInt64]>([])
 
     init() {
-        receiver = BatchReceiver(window: 4, bodyBytesMax: 1 << 20, StreamOrder(heldBytesMax: 1000, time: time))
+        receiver = BatchReceiver(window: 4, bodyBytesMax: 1 << 20, ReorderBuffer(heldBytesMax: 1000, time: time))
     }
 
     private static func lines(_ positions: ClosedRange<UInt64>) -> [UInt8] {
@@ -41,7 +41,7 @@ import Testing
         #expect(await post(1) == 200)
         async let fourth = post(4, after: 3)
         async let third = post(3, after: 2)
-        try await until { receiver.order.heldBatches == 2 }
+        try await until { receiver.reorderBuffer.heldBatches == 2 }
         #expect(await post(2, after: 1) == 200)
         #expect(await [third, fourth] == [200, 200])
         #expect(applied.withLock { $0 } == [1, 2, 3, 4])
@@ -58,15 +58,15 @@ import Testing
         #expect(await post(Self.lines(3...30), ["Holdfast-Stream": "a", "Holdfast-After": "2"]).status == 425)
         async let third = post(3, after: 2)
         try await until { time.sleepers == 1 }
-        time.advance(milliseconds: StreamOrder.idleMilliseconds)
+        time.advance(milliseconds: ReorderBuffer.idleMilliseconds)
         #expect(await third == 425)
-        #expect(applied.withLock { $0 } == [1] && receiver.order.heldBatches == 0)
+        #expect(applied.withLock { $0 } == [1] && receiver.reorderBuffer.heldBatches == 0)
     }
 
     @Test("a batch that fails releases its successors without applying them") func failure() async throws {
         #expect(await post(1) == 200)
         async let third = post(3, after: 2)
-        try await until { receiver.order.heldBatches == 1 }
+        try await until { receiver.reorderBuffer.heldBatches == 1 }
         await #expect(throws: Failed.self) {
             try await receiver.receive(headers: [("Holdfast-Stream", "a")], body: Self.lines(2...2)) { _ in
                 throw Failed()
@@ -95,7 +95,8 @@ import Testing
 
     @Test("a body that would decode to 8 GiB is refused, whether or not it declares its size") func bomb() async throws
     {
-        // RFC 8878, section 3.1.1: each of these blocks repeats one byte 128 Ki times, and the last one has the lowest bit set.
+        // RFC 8878, section 3.1.1: each of these blocks repeats one byte 128 Ki times, and the last one has the lowest
+        // bit set.
         let blocks: [UInt8] =
             Array(repeatElement([0x02, 0x00, 0x10, 0x20], count: 65_535).joined()) + [0x03, 0x00, 0x10, 0x20]
         let magic: [UInt8] = [0x28, 0xB5, 0x2F, 0xFD]

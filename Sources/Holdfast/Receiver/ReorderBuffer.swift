@@ -6,11 +6,10 @@ internal import ReplayStore
 /// It tracks in memory how far this process has applied each stream. A position is recorded only after its batch has
 /// committed, so this state can lag behind the database but never run ahead of it. After a restart, or in another
 /// process behind a load balancer, the worst case is therefore that a batch is declined and resent.
-final class StreamOrder: Sendable {
+final class ReorderBuffer: Sendable {
     private struct Stream: Sendable {
-        var through: UInt64 = 0
-        /// The number of this stream's batches that are being applied now.
-        var applying = 0
+        var appliedThrough: UInt64 = 0
+        var batchesInProgress = 0
         /// When this process first saw the stream, or last committed one of its batches, in milliseconds.
         var changedAt: Int64
     }
@@ -47,7 +46,7 @@ final class StreamOrder: Sendable {
             // A sender pipelines only after a response in the same stream. So if the stream is unknown here, its
             // earlier batches went to another process.
             guard let stream = state.streams[name] else { return (false, false) }
-            guard stream.through < position else { return (true, false) }
+            guard stream.appliedThrough < position else { return (true, false) }
             guard state.held.batches < Self.heldBatchesMax, bytes <= heldBytesMax - state.held.bytes else {
                 return (false, false)
             }
@@ -60,8 +59,8 @@ final class StreamOrder: Sendable {
         while !Task.isCancelled {
             let version = changes.version(of: nil)
             guard let stream = state.withLock({ $0.streams[name] }) else { return false }
-            if stream.through >= position { return true }
-            let idleEnd = stream.applying > 0 ? .max : max(arrival, stream.changedAt) + Self.idleMilliseconds
+            if stream.appliedThrough >= position { return true }
+            let idleEnd = stream.batchesInProgress > 0 ? .max : max(arrival, stream.changedAt) + Self.idleMilliseconds
             let left = min(idleEnd, arrival + Self.heldMilliseconds) - time.elapsedMilliseconds
             guard left > 0 else { return false }
             await changes.wait(for: nil, after: version, atMost: left, by: time)
@@ -69,8 +68,8 @@ final class StreamOrder: Sendable {
         return false
     }
 
-    /// Records that a batch is being applied; ``end(_:through:)`` must follow.
-    func begin(_ name: String) {
+    /// Records that a batch is being applied; ``endBatch(of:through:)`` must follow.
+    func beginBatch(of name: String) {
         let now = time.elapsedMilliseconds
         state.withLock { state in
             if state.streams[name] == nil, state.streams.count >= Self.streamsMax,
@@ -78,12 +77,12 @@ final class StreamOrder: Sendable {
             {
                 state.streams[oldest.key] = nil
             }
-            state.streams[name, default: Stream(changedAt: now)].applying += 1
+            state.streams[name, default: Stream(changedAt: now)].batchesInProgress += 1
         }
     }
 
     /// Records the last position of a committed batch; nil means that the batch failed.
-    func end(_ name: String, through position: UInt64?) {
+    func endBatch(of name: String, through position: UInt64?) {
         let now = time.elapsedMilliseconds
         state.withLock { state in
             // The sender abandons a stream after a failure, so refuse its held batches at once.
@@ -92,7 +91,9 @@ final class StreamOrder: Sendable {
                 return
             }
             var stream = state.streams[name] ?? Stream(changedAt: now)
-            (stream.through, stream.applying) = (max(stream.through, position), max(0, stream.applying - 1))
+            (stream.appliedThrough, stream.batchesInProgress) = (
+                max(stream.appliedThrough, position), max(0, stream.batchesInProgress - 1)
+            )
             stream.changedAt = now
             state.streams[name] = stream
         }

@@ -17,13 +17,13 @@ extension AppliedLedger {
         epoch: UInt64? = nil,
         _ body: @escaping @Sendable ([OutstandingWrite], inout LedgerState) throws -> Value
     ) async throws -> Value {
-        let own = OwnError()
+        let box = ApplicationErrorBox()
         do {
             return try await apply(writes, epoch: epoch) { (new, state) throws(HoldfastError) in
-                do { return try body(new, &state) } catch { throw own.record(error) }
+                do { return try body(new, &state) } catch { throw box.record(error) }
             }
         } catch {
-            throw own.recorded ?? error
+            throw box.recorded ?? error
         }
     }
 
@@ -34,13 +34,13 @@ extension AppliedLedger {
     public func read<Value: Sendable>(
         _ body: @escaping @Sendable (borrowing LedgerState) throws -> Value
     ) async throws -> Value {
-        let own = OwnError()
+        let box = ApplicationErrorBox()
         do {
             return try await read { (state) throws(HoldfastError) in
-                do { return try body(state) } catch { throw own.record(error) }
+                do { return try body(state) } catch { throw box.record(error) }
             }
         } catch {
-            throw own.recorded ?? error
+            throw box.recorded ?? error
         }
     }
 }
@@ -51,19 +51,19 @@ extension LedgerState {
     /// - Throws: The error of `body`, or a ``HoldfastError`` of the ledger.
     @_disfavoredOverload
     public func scan(from key: [UInt8] = [], _ body: (_ key: [UInt8], _ value: [UInt8]) throws -> Bool) throws {
-        let own = OwnError()
+        let box = ApplicationErrorBox()
         do {
             try scan(from: key) { (key, value) throws(HoldfastError) in
-                do { return try body(key, value) } catch { throw own.record(error) }
+                do { return try body(key, value) } catch { throw box.record(error) }
             }
         } catch {
-            throw own.recorded ?? error
+            throw box.recorded ?? error
         }
     }
 }
 
 /// Carries an application's error past the ledger's code, which throws only `HoldfastError`.
-private final class OwnError: Sendable {
+private final class ApplicationErrorBox: Sendable {
     private let stored = Lock<(any Error)?>(nil)
 
     var recorded: (any Error)? { stored.withLock { $0 } }
