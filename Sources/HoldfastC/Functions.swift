@@ -146,11 +146,11 @@ nonisolated(unsafe) private let versionText = unsafe strdup(programVersion)
     let error = unsafe withMember(plug) { (member) throws(HoldfastError) in
         try Callbacks.checkMayBlock()
         let request = try ControlMessage(decoding: ArraySlice(try unsafe text(request, "request").utf8))
-        let answer = try member.answer(request)
+        let answer = try member.respond(to: request)
         if answer.kind == "error" {
             unsafe refusal = newError(answer)
         } else {
-            unsafe response?.pointee = newText(answer.linked.dropFirst("ok ".utf8.count))
+            unsafe response?.pointee = newText(answer.encodedForLink.dropFirst("ok ".utf8.count))
         }
     }
     return unsafe error ?? refusal

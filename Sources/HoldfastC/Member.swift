@@ -28,14 +28,14 @@ final class Member: Sendable {
                     options: StoreOptions(logger: logger)
                 )
             }
-            return Member(stateMachine, options, logger, callbacks)
+            return Member(state: stateMachine, options: options, logger: logger, callbacks: callbacks)
         } catch {
             callbacks.close()
             throw error
         }
     }
 
-    private init(_ state: FailoverStateMachine, _ options: MemberOptions, _ logger: Logger, _ callbacks: Callbacks) {
+    private init(state: FailoverStateMachine, options: MemberOptions, logger: Logger, callbacks: Callbacks) {
         self.options = options
         self.callbacks = callbacks
         var replicaOptions = ReplicaOptions(name: options.name)
@@ -96,7 +96,7 @@ final class Member: Sendable {
     }
 
     /// Executes a request of the control protocol; the response can be a refusal that is no `HoldfastError`.
-    func answer(_ request: ControlMessage) throws(HoldfastError) -> ControlMessage {
+    func respond(to request: ControlMessage) throws(HoldfastError) -> ControlMessage {
         if request.kind == "batch" { try checkBatch(request) }
         do throws(HoldfastError) {
             return try requests.run { [session] () async throws(HoldfastError) in

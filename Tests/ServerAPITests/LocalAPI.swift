@@ -27,7 +27,7 @@ struct LocalAPI {
     {
         var request = APIRequest(method, path, from: "127.0.0.1", body: Array(body.utf8))
         request.access = access
-        let response = await api.answer(request)
+        let response = await api.respond(to: request)
         guard case .bytes(let bytes) = response.body else { return (response.status, "") }
         return (response.status, String(decoding: bytes, as: UTF8.self))
     }

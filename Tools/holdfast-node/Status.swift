@@ -44,7 +44,7 @@ struct Status: AsyncParsableCommand {
         guard let url = try? HTTPAddress(address + "/status").url, url.fragment() == nil, url.query() == nil else {
             throw ValidationError("--node is not an address such as http://10.0.0.1:7001.")
         }
-        let response = try await ask(url, address)
+        let response = try await fetchStatus(url, address)
         guard let json = try? JSON(parsing: response), case .object(let members) = json,
             let status = try? ClusterStatus(json)
         else {
@@ -66,7 +66,7 @@ struct Status: AsyncParsableCommand {
         try output.write(Array((lines.joined(separator: "\n") + "\n").utf8))
     }
 
-    private func ask(_ url: URL, _ address: String) async throws -> [UInt8] {
+    private func fetchStatus(_ url: URL, _ address: String) async throws -> [UInt8] {
         var files = credentials
         let variables = NodeCredentials.tls
         var settings = HTTPClientTLS.Settings(prefix: "--http-")

@@ -47,12 +47,13 @@ package struct NodeClient: Sendable {
 
     /// Executes a request of the control protocol; `milliseconds` limits the wait for the response, unless it is
     /// negative.
-    package func ask(_ request: ControlMessage, within milliseconds: Int64) throws(HoldfastError) -> ControlMessage {
+    package func execute(_ request: ControlMessage, within milliseconds: Int64) throws(HoldfastError) -> ControlMessage
+    {
         // A failover responds only after the leases have expired, and a switchover may take an hour.
         let isLong = ["fail", "switchover"].contains(request.kind)
         let seconds = milliseconds >= 0 ? UInt64(milliseconds / 1000 + 1) : isLong ? 2 * 3600 : 300
         let isChange = ControlOperation.all[request.kind]?.role != .read
-        let body = try call("/control", request.linked, seconds: seconds, isChange: isChange)
+        let body = try call("/control", request.encodedForLink, seconds: seconds, isChange: isChange)
         guard let response = try? ControlMessage(decoding: body[...]) else {
             throw errors.unreadable("it is not a control message")
         }

@@ -95,7 +95,7 @@ package final class ControlClient: Sendable {
     ///
     /// - Throws: The service's error; `closed` if the request did not reach it; `outcomeUnknown` if the request was
     ///   sent but no response arrived.
-    package func ask(
+    package func execute(
         _ request: ControlMessage,
         within milliseconds: Int64 = -1,
         report: (ControlMessage) -> Void = { _ in }

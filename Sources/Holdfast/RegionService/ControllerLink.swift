@@ -18,31 +18,31 @@ public protocol ControllerLink: Sendable {
 
 extension ControllerLink {
     func lease(_ request: LeaseRequest) async throws -> Lease {
-        try await ask(ControlMessage("lease", request.members)).read(Lease.init)
+        try await call(ControlMessage("lease", request.members)).read(Lease.init)
     }
 
     /// Looks up the primary; unlike a lease request, this is no heartbeat.
-    func lead() async throws -> Lead { try await ask(ControlMessage("lead")).read(Lead.init(_:)) }
+    func lead() async throws -> Lead { try await call(ControlMessage("lead")).read(Lead.init(_:)) }
 
     func append(_ writes: [OutstandingWrite], to regions: [RegionID]) async throws {
         let request = ControlMessage("append", ["regions": regions], .writes(writes))
-        guard try await ask(request, expecting: "queued", Bool.self) else { throw RegionUnavailable.notAController }
+        guard try await call(request, expecting: "queued", Bool.self) else { throw RegionUnavailable.notAController }
     }
 
     /// Sends a request, and returns a required field of the response.
     ///
     /// The caller deletes or commits writes on success. Requiring the field keeps a bare "ok" from a server that is not
     /// a controller from counting as a success.
-    func ask<Value: JSONReadable>(_ request: ControlMessage, expecting name: String, _ type: Value.Type) async throws
+    func call<Value: JSONReadable>(_ request: ControlMessage, expecting name: String, _ type: Value.Type) async throws
         -> Value
     {
-        let response = try await ask(request)
+        let response = try await call(request)
         guard let value = try? response.members.required(name, type) else { throw RegionUnavailable.notAController }
         return value
     }
 
-    private func ask(_ request: ControlMessage) async throws -> ControlMessage {
-        let response = try ControlMessage(decoding: try await send(request.linked)[...])
+    private func call(_ request: ControlMessage) async throws -> ControlMessage {
+        let response = try ControlMessage(decoding: try await send(request.encodedForLink)[...])
         guard response.kind != "error" else { throw try response.read(HoldfastError.init) }
         return response
     }
@@ -50,7 +50,7 @@ extension ControllerLink {
 
 extension ControlTarget {
     /// Handles a message from a ``ControllerLink``; operator commands are not allowed.
-    package func answer(linked message: [UInt8]) async -> [UInt8] {
+    package func respond(toLinkMessage message: [UInt8]) async -> [UInt8] {
         do throws(HoldfastError) {
             let request = try ControlMessage(decoding: message[...])
             guard ControlMessage.linkKinds.contains(request.kind) else {
@@ -62,13 +62,13 @@ extension ControlTarget {
                 try await append(fromOutbox: writes, to: regions)
             } else {
                 let response = try await ControlSession(by: "a link") { self }.respond(to: request) { _ in }
-                guard request.kind == "append" else { return response.linked }
+                guard request.kind == "append" else { return response.encodedForLink }
             }
             // Omit the append's receipts from the response: with many regions, they would exceed the size that a link
             // reads.
-            return ControlMessage("ok", ["queued": true]).linked
+            return ControlMessage("ok", ["queued": true]).encodedForLink
         } catch {
-            return ControlMessage(error).linked
+            return ControlMessage(error).encodedForLink
         }
     }
 }
@@ -85,7 +85,7 @@ struct LocalLink: ControllerLink {
 
     init(_ controller: RegionFailoverController) { queues = LocalQueues(controller) }
 
-    func send(_ message: [UInt8]) async -> [UInt8] { await queues.answer(linked: message) }
+    func send(_ message: [UInt8]) async -> [UInt8] { await queues.respond(toLinkMessage: message) }
 }
 
 extension ControlMessage {
@@ -93,5 +93,5 @@ extension ControlMessage {
     static let linkKinds = ["lease", "lead", "append", "wal-start", "wal-append"]
 
     /// The message without its length prefix, as the body of an HTTP request or response.
-    package var linked: [UInt8] { Array(encoded()[4...]) }
+    package var encodedForLink: [UInt8] { Array(encoded()[4...]) }
 }

@@ -189,9 +189,9 @@ public final class RegionService: Sendable {
     public func answer(_ message: some Sequence<UInt8>) async -> [UInt8] {
         guard let home else {
             let text = "Region '\(region)' has no controller. Nothing was changed. Link to the region with the store."
-            return ControlMessage(HoldfastError(code: .notFound, message: text)).linked
+            return ControlMessage(HoldfastError(code: .notFound, message: text)).encodedForLink
         }
-        return await LocalQueues(home.controller).answer(linked: Array(message))
+        return await LocalQueues(home.controller).respond(toLinkMessage: Array(message))
     }
 
     /// Runs until the task is cancelled or its service group shuts down, and then returns within eight seconds.

@@ -62,7 +62,7 @@ struct WALDelivery: Sendable {
         case .probe(let head): message.members.all.append(("head", head.json))
         case .entries(let entries): message.content = .writes(entries.map(\.write))
         }
-        return message.linked
+        return message.encodedForLink
     }
 
     /// Sends the message, and returns the database's response.
@@ -115,7 +115,7 @@ struct WALResponse: Sendable {
             "engine": engine, "sample": sample?.fields, "lostTransaction": hasLostTransaction ? true : nil,
             "corruption": corruption, "blockedMs": blockedMilliseconds,
         ]
-        return ControlMessage("ok", members).linked
+        return ControlMessage("ok", members).encodedForLink
     }
 }
 
@@ -135,7 +135,7 @@ extension WALPosition: JSONReadable {
 
 extension ControllerLink {
     /// Switches the deployment to write-ahead replication, unless it already uses it.
-    func startWAL() async throws { _ = try await ask(ControlMessage("wal-start"), expecting: "events", [JSON].self) }
+    func startWAL() async throws { _ = try await call(ControlMessage("wal-start"), expecting: "events", [JSON].self) }
 
     /// Appends entries to the write-ahead log, and returns the current fence, which the next append must pass.
     func append(_ append: WALCommand.Append, _ entries: [WALEntry]) async throws -> UInt64 {
@@ -144,7 +144,7 @@ extension ControllerLink {
             "raisesFence": append.raisesFence,
         ]
         let request = ControlMessage("wal-append", members, .writes(entries.map(\.write)))
-        return try await ask(request, expecting: "count", UInt64.self)
+        return try await call(request, expecting: "count", UInt64.self)
     }
 }
 

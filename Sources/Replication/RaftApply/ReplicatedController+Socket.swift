@@ -30,6 +30,6 @@ extension ReplicatedController {
 
     /// Handles a request from the `ControllerLink` of a `RegionService`, and returns the encoded response or error.
     public func answer(_ message: some Sequence<UInt8>) async -> [UInt8] {
-        await ReplicatedQueues(self).answer(linked: Array(message))
+        await ReplicatedQueues(self).respond(toLinkMessage: Array(message))
     }
 }

@@ -44,16 +44,16 @@ package final class StartupGate: Sendable {
         return try await body()
     }
 
-    package func answer(_ request: APIRequest) async -> APIResponse {
-        if let opened = opened.withLock({ $0 }) { return await opened.api.answer(request) }
+    package func respond(to request: APIRequest) async -> APIResponse {
+        if let opened = opened.withLock({ $0 }) { return await opened.api.respond(to: request) }
         let isLocalRead = Self.isLocalRead(request)
         let end =
             System.elapsedMilliseconds + (request.isMonitoring ? Self.probeMilliseconds : Self.requestMilliseconds)
         while true {
             let (waitsForLog, reader) = outage.withLock { $0 }
-            if let opened = opened.withLock({ $0 }) { return await opened.api.answer(request) }
+            if let opened = opened.withLock({ $0 }) { return await opened.api.respond(to: request) }
             // The reader's store is closed when etcd responds, and the API then takes over the request.
-            if isLocalRead, let response = await reader?.answer(request), outage.withLock({ $0.waitsForLog }) {
+            if isLocalRead, let response = await reader?.respond(to: request), outage.withLock({ $0.waitsForLog }) {
                 return response
             }
             guard System.elapsedMilliseconds < end, !Task.isCancelled else { return response(to: request, waitsForLog) }

@@ -214,11 +214,11 @@ import Testing
                 }
             }
             await #expect(throws: WALRegion.Injected.self) { try await d.us.submit("a") }
-            let late = await LocalQueues(try d.controller).answer(linked: delayed.withLock { $0 })
+            let late = await LocalQueues(try d.controller).respond(toLinkMessage: delayed.withLock { $0 })
             #expect(late.starts(with: "error ".utf8))
             // A second process of the primary has not seen the new fence.
             let second = try WALRegion("us", at: d.directory.appending("us")) {
-                await LocalQueues(try d.controller).answer(linked: $0)
+                await LocalQueues(try d.controller).respond(toLinkMessage: $0)
             }
             let running = Task { try await second.database.run() }
             try await second.write("b")
@@ -256,7 +256,7 @@ import Testing
     {
         let deployment = try await Deployment(["us", "eu"])
         try await deployment.controller.append(key: "k", value: "v", to: "eu")
-        let response = await LocalQueues(deployment.controller).answer(linked: Array("wal-start {}".utf8))
+        let response = await LocalQueues(deployment.controller).respond(toLinkMessage: Array("wal-start {}".utf8))
         #expect(String(decoding: response, as: UTF8.self).contains("replayPending"))
         #expect(try await deployment.controller.pendingCount(for: "eu") == 1)
         await deployment.controller.close()

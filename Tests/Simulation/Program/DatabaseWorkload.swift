@@ -70,7 +70,7 @@ private final class Service: Region, @unchecked Sendable {
         let client: Client
 
         func send(_ message: [UInt8]) async throws -> [UInt8] {
-            let response = try await client.call { await $0.target.answer(linked: message) }
+            let response = try await client.call { await $0.target.respond(toLinkMessage: message) }
             // A load balancer would learn from `/ready` that a member refuses requests.
             if (try? ControlMessage(decoding: response[...]))?.kind == "error" { client.moveOn() }
             return response

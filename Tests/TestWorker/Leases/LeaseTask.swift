@@ -9,7 +9,8 @@ import HoldfastTextFormats
 /// It relies on `LeadKeeper` alone to decide who may write. Its processes are `leases DIRECTORY controller` and
 /// `leases DIRECTORY REGION WRITES_PER_SECOND`. `leases DIRECTORY cost` measures `LeadKeeper.write`.
 ///
-/// A region's database is a file with a line for each write: origin, sequence, epoch, and when the write began and ended.
+/// A region's database is a file with a line for each write: origin, sequence, epoch, and when the write began and
+/// ended.
 enum LeaseTask {
     static let regions: [RegionID] = ["us", "eu", "ap"]
 
@@ -117,7 +118,7 @@ private final class Writer: Sendable {
                 try StoreReader.open(store).withSnapshot { (view) throws(HoldfastError) in view.superblock.store }
             }
         guard let connected else { throw RegionUnavailable("the controller does not run") }
-        let answer = try connected.ask(request, within: 1000)
+        let answer = try connected.execute(request, within: 1000)
         client.withLock { $0 = connected }
         return answer
     }

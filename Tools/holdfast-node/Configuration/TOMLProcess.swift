@@ -34,8 +34,9 @@ enum TOMLProcess {
         if let index = lines.all.firstIndex(where: { $0.utf8.contains(0) }) {
             throw .syntax(line: index + 1, message: "")
         }
-        guard let reply = try ask(["text": text]) else {
-            let line = try lines.shortestPrefix { (count) throws(Failure) in try ask(["text": lines[count]]) == nil }
+        guard let reply = try runChild(["text": text]) else {
+            let line = try lines.shortestPrefix { (count) throws(Failure) in try runChild(["text": lines[count]]) == nil
+            }
             throw .syntax(line: line, message: "")
         }
         if let document = reply["document"] { return document }
@@ -44,11 +45,11 @@ enum TOMLProcess {
 
     /// The line of a valid document in which the key with the components `path` is defined.
     static func line(of path: [String], in text: String) -> Int? {
-        (try? ask(["text": text, "key": path]))?["line"].flatMap(Int.init(json:))
+        (try? runChild(["text": text, "key": path]))?["line"].flatMap(Int.init(json:))
     }
 
     /// Returns the child's reply; nil if the parser has crashed.
-    private static func ask(_ request: JSONFields) throws(Failure) -> [String: JSON]? {
+    private static func runChild(_ request: JSONFields) throws(Failure) -> [String: JSON]? {
         let (ending, bytes): (ChildProcess.Ending?, [UInt8])
         do throws(SystemError) {
             let output = try File.memory("reply", holding: [])

@@ -177,7 +177,7 @@ struct AppendCall: Sendable {
         let members: JSONFields = ["regions": regions, "epoch": ifEpoch]
         let content: ControlMessage.Content = batch.new.isEmpty ? .writes(batch.known) : .new(batch.new)
         guard let requeue = batch.requeue else {
-            return try await store.answer(ControlMessage("append", members, content))
+            return try await store.respond(to: ControlMessage("append", members, content))
         }
         return try await requeued.send(content, members, requeue, to: store)
     }

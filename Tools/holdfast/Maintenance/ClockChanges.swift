@@ -54,7 +54,7 @@ struct ClockChanges: ParsableCommand {
                     return nil
                 }
                 try binding.check(digest)
-                return try await store.answer(ControlMessage("accept-clock")).read { (members) throws(JSONError) in
+                return try await store.respond(to: ControlMessage("accept-clock")).read { (members) throws(JSONError) in
                     (try members.required("beforeMs"), try members.required("nowMs"))
                 }
             }

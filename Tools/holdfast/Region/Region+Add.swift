@@ -33,6 +33,6 @@ extension Region {
 extension StoreAccess {
     /// Changes the given settings of the deployment, and keeps the others.
     func configure(_ changes: JSONFields) async throws(HoldfastError) -> [FailoverEvent] {
-        try FailoverOutcome(try await answer(ControlMessage("configure", changes))).events
+        try FailoverOutcome(try await respond(to: ControlMessage("configure", changes))).events
     }
 }

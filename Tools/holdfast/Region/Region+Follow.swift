@@ -83,14 +83,14 @@ extension Region {
                     // A replica serves a 'lead' request from its local state, even if it is cut off from the log. Send
                     // a read barrier ('look') first, which fails in that case.
                     if client.isReplica {
-                        _ = try client.ask(ControlMessage("look"), within: Self.responseTimeoutMilliseconds)
+                        _ = try client.execute(ControlMessage("look"), within: Self.responseTimeoutMilliseconds)
                     }
                     service.noteResponse()
                     let request = ControlMessage(
                         "lead",
                         ["after": lead.epoch, "waitMs": waits ? Self.responseTimeoutMilliseconds : 0]
                     )
-                    return try client.ask(request, within: 2 * Self.responseTimeoutMilliseconds).read(Lead.init)
+                    return try client.execute(request, within: 2 * Self.responseTimeoutMilliseconds).read(Lead.init)
                 }
             } catch {
                 let hasEnded = error.code == .closed || error.code == .outcomeUnknown

@@ -112,7 +112,7 @@ final class QueueMove {
 
     private func readBatch() async throws -> [QueueEntry] {
         // A replica's files can still have entries that were dropped a moment ago.
-        _ = try await from.answer(ControlMessage("look"))
+        _ = try await from.respond(to: ControlMessage("look"))
         (removedByOthers, isBatchOutdated) = (try await countRemovedByOthers(), false)
         var (scan, entries, bytes, ranges) = (plan.scan, [QueueEntry](), 0, [ClosedRange<UInt64>]())
         try scan.forEach(in: plan.source, rest, reports: false) { entry in

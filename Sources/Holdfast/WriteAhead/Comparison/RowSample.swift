@@ -78,7 +78,7 @@ extension RowSample.Range {
         ]
     }
 
-    var encodedBytes: Int { ControlMessage("ok", fields).linked.count }
+    var encodedBytes: Int { ControlMessage("ok", fields).encodedForLink.count }
 
     fileprivate init(_ fields: JSONFields) throws(JSONError) {
         (table, text, rows) = (try fields.required("table"), try fields.required("text"), try fields.required("rows"))

@@ -60,7 +60,7 @@ private struct DeadLetterRequest {
     private let region: RegionID
     private let selection: DeadLetterSelection
     /// Whether the request selects dead letters explicitly, by position, by key or with `all=true`.
-    private let isNamed: Bool
+    private let hasSelection: Bool
 
     private var query: Query { request.query }
 
@@ -73,7 +73,7 @@ private struct DeadLetterRequest {
             throw BadRequest("Give only one of 'position', 'key' and 'all=true'.")
         }
         selection = query["key"].map { .key(Array($0.utf8)) } ?? (positions.isEmpty ? .all : .positions(Set(positions)))
-        isNamed = isAll || selection != .all
+        hasSelection = isAll || selection != .all
     }
 
     func list(from store: ReplayStore) async throws -> APIResponse {
@@ -107,7 +107,7 @@ private struct DeadLetterRequest {
         }
         switch outcome {
         case .done(let result):
-            return try await answer(JSONFields([("retried", result.retried.json)] + result.members), store)
+            return try await response(JSONFields([("retried", result.retried.json)] + result.members), store)
         case .refused(let refusal): throw BadRequest(refusal.message(region), 409, refusal.code)
         }
     }
@@ -115,10 +115,10 @@ private struct DeadLetterRequest {
     func drop() async throws -> JSON {
         let store = try await checkedStore()
         let dropped = try await api.perform(.dropDead(region, selection, below: .max), request).processed.count
-        return try await answer(["dropped": dropped], store)
+        return try await response(["dropped": dropped], store)
     }
 
-    private func answer(_ counts: JSONFields, _ store: ReplayStore) async throws -> JSON {
+    private func response(_ counts: JSONFields, _ store: ReplayStore) async throws -> JSON {
         .object([("region", region.json)] + counts.all + [("dead", try await store.statistics(of: region).dead.json)])
     }
 
@@ -128,7 +128,7 @@ private struct DeadLetterRequest {
     private func checkedStore() async throws -> ReplayStore {
         // Report a stale epoch before any other error. The commands check it again inside their transactions.
         try await api.checkEpoch(request)
-        guard isNamed else {
+        guard hasSelection else {
             throw BadRequest("Select dead letters with 'position' (can be repeated), 'key' or 'all=true'.")
         }
         let store = try await api.backend.store()

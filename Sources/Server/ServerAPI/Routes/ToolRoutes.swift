@@ -15,8 +15,10 @@ extension Route {
             body: message,
             returns: message
         ) { api, request in
-            let response = try await api.execute(request) { await api.backend.target?.answer(linked: request.body) }
-            return APIResponse(type: "text/plain", response ?? ControlMessage(.awaitsConfigure).linked)
+            let response = try await api.execute(request) {
+                await api.backend.target?.respond(toLinkMessage: request.body)
+            }
+            return APIResponse(type: "text/plain", response ?? ControlMessage(.awaitsConfigure).encodedForLink)
         },
         .post(
             "/control",
@@ -25,7 +27,7 @@ extension Route {
             parameters: [],
             body: message,
             returns: message
-        ) { api, request in APIResponse(type: "text/plain", try await api.control(request).linked) },
+        ) { api, request in APIResponse(type: "text/plain", try await api.control(request).encodedForLink) },
         .post(
             "/read",
             role: .read,

@@ -6,7 +6,7 @@ internal import RaftApply
 /// The health checks for supervisors, load balancers and operators.
 extension NodeAPI {
     /// Why a node accepts no appends.
-    private struct Obstacle {
+    private struct ReadinessFailure {
         var reason: String
         var message: String
         /// Whether the other replicas have the same trouble, or requests must cure it, so that clients should stay.
@@ -50,7 +50,7 @@ extension NodeAPI {
         async let refusal = observer.appendRejection()
         // The default check must respond within the second that HAProxy and Kubernetes allow.
         let log = await backend.replicated?.checkLog(within: forAppends ? 1000 : 500)
-        let obstacles = obstacles(await refusal, log)
+        let obstacles = readinessFailures(await refusal, log)
         let obstacle = obstacles.first { !$0.isShared } ?? obstacles.first
         let isReady = obstacle.map { $0.isShared && !forAppends } ?? true
         let members: JSONFields = [
@@ -61,51 +61,51 @@ extension NodeAPI {
         return .json(members.json, isReady ? 200 : 503)
     }
 
-    private func obstacles(_ refusal: HoldfastError?, _ log: LogCheck?) -> [Obstacle] {
+    private func readinessFailures(_ refusal: HoldfastError?, _ log: LogCheck?) -> [ReadinessFailure] {
         guard shutdown.phase == .running else {
-            return [Obstacle(reason: "stopping", message: "The node is shutting down.")]
+            return [ReadinessFailure(reason: "stopping", message: "The node is shutting down.")]
         }
         let replica = backend.replicated?.replica
-        var obstacles: [Obstacle] = []
+        var obstacles: [ReadinessFailure] = []
         if let refusal, refusal.code == .full {
             let isOwn = replica.map { $0.isWaitingForSpace && $0.hasSubstitute } ?? false
-            obstacles.append(Obstacle(reason: "full", message: refusal.message, isShared: !isOwn))
+            obstacles.append(ReadinessFailure(reason: "full", message: refusal.message, isShared: !isOwn))
         } else if let refusal {
-            obstacles.append(Obstacle(reason: "stopped", message: "The store has stopped: \(refusal)"))
+            obstacles.append(ReadinessFailure(reason: "stopped", message: "The store has stopped: \(refusal)"))
         }
         let delay = observer.delay
         if let diagnosis = delay.diagnosis {
             // A local node with a slow disk is still better than none.
             let isOwn = replica.map { $0.fault != nil } ?? delay.isStalled
-            obstacles.append(Obstacle(reason: "stalled", message: "The disk \(diagnosis).", isShared: !isOwn))
+            obstacles.append(ReadinessFailure(reason: "stalled", message: "The disk \(diagnosis).", isShared: !isOwn))
         }
-        if let replicated = backend.replicated, let log { obstacles += Self.obstacles(log, replicated) }
+        if let replicated = backend.replicated, let log { obstacles += Self.readinessFailures(log, replicated) }
         if backend.target?.machine == nil {
-            obstacles.append(Obstacle(reason: "notConfigured", message: HoldfastError.awaitsConfigure.message))
+            obstacles.append(ReadinessFailure(reason: "notConfigured", message: HoldfastError.awaitsConfigure.message))
         }
         return obstacles
     }
 
-    private static func obstacles(_ log: LogCheck, _ backend: ReplicaBackend) -> [Obstacle] {
+    private static func readinessFailures(_ log: LogCheck, _ backend: ReplicaBackend) -> [ReadinessFailure] {
         let replica = backend.replica
         if let missing = replica.missingSnapshot {
             let message =
                 replica.snapshotFailure
                 ?? "The log was trimmed beyond this replica's state, and there is no snapshot newer than index "
                 + "\(missing) yet. The replica will retry."
-            return [Obstacle(reason: "needsSnapshot", message: message)]
+            return [ReadinessFailure(reason: "needsSnapshot", message: message)]
         }
-        var obstacles: [Obstacle] = []
+        var obstacles: [ReadinessFailure] = []
         if let failure = log.failure {
             let isCutOff = backend.cluster.outage?.milliseconds ?? 0 > outageMillisecondsMax
-            obstacles.append(Obstacle(reason: "logUnavailable", message: failure, isShared: !isCutOff))
+            obstacles.append(ReadinessFailure(reason: "logUnavailable", message: failure, isShared: !isCutOff))
         }
         // A replica that only trails the end of the log may be as fast as all the others.
         let isOwn = !replica.isUpToDate || replica.fault?.isOfDisk == false
         if log.lastIndex.map({ backend.appliedIndex < $0 }) ?? isOwn {
             let end = (log.lastIndex ?? replica.catchingUpTo).map { ", but the log ends at \($0)" } ?? ""
             let message = "The replica has applied index \(backend.appliedIndex)\(end). It is catching up."
-            obstacles.append(Obstacle(reason: "behind", message: message, isShared: !isOwn))
+            obstacles.append(ReadinessFailure(reason: "behind", message: message, isShared: !isOwn))
         }
         return obstacles
     }

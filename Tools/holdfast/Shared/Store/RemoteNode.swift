@@ -58,8 +58,8 @@ struct RemoteNode: ServiceConnection {
     /// Always true: the node may be a replica, and a read barrier is cheap on a node with a local store.
     var isReplica: Bool { true }
 
-    func ask(_ request: ControlMessage, within milliseconds: Int64) throws(HoldfastError) -> ControlMessage {
-        try client.ask(request, within: milliseconds)
+    func execute(_ request: ControlMessage, within milliseconds: Int64) throws(HoldfastError) -> ControlMessage {
+        try client.execute(request, within: milliseconds)
     }
 
     func openReader() throws(HoldfastError) -> StoreReader {
@@ -81,11 +81,11 @@ protocol ServiceConnection: Sendable {
     /// Whether the service may be a replica that lags behind its log, so that a read needs a read barrier first.
     var isReplica: Bool { get }
 
-    func ask(_ request: ControlMessage, within milliseconds: Int64) throws(HoldfastError) -> ControlMessage
+    func execute(_ request: ControlMessage, within milliseconds: Int64) throws(HoldfastError) -> ControlMessage
 }
 
 extension ControlClient: ServiceConnection {
-    func ask(_ request: ControlMessage, within milliseconds: Int64) throws(HoldfastError) -> ControlMessage {
-        try ask(request, within: milliseconds) { _ in }
+    func execute(_ request: ControlMessage, within milliseconds: Int64) throws(HoldfastError) -> ControlMessage {
+        try execute(request, within: milliseconds) { _ in }
     }
 }

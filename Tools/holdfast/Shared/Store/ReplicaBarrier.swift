@@ -60,7 +60,7 @@ extension StoreLocation {
                     isTemporary: false
                 )
             }
-            _ = try client.ask(ControlMessage("look"), within: milliseconds)
+            _ = try client.execute(ControlMessage("look"), within: milliseconds)
             return nil
         } catch {
             let cause = error.code == .outcomeUnknown ? "It did not respond." : error.message

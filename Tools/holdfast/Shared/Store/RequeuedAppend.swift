@@ -21,7 +21,7 @@ final class RequeuedAppend: Sendable {
             let fields = all.dropLast(unknownFields.withLock { $0 })
             if fields.isEmpty, case .new(let new) = writes { writes = .writes(numbered(new)) }
             do throws(HoldfastError) {
-                return try await store.answer(ControlMessage("append", JSONFields(members.all + fields), writes))
+                return try await store.respond(to: ControlMessage("append", JSONFields(members.all + fields), writes))
             } catch {
                 if error.code == .malformedRequest, case .new(let new) = writes {
                     // Release 1.1.0 knows the field `requeued`, but only for writes with identities, and without times.

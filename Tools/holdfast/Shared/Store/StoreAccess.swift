@@ -9,7 +9,7 @@ private protocol Control: StoreReading {
     /// The store's time.
     var now: Timestamp { get }
 
-    func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage
+    func respond(to request: ControlMessage) async throws(HoldfastError) -> ControlMessage
     func close() async
 }
 
@@ -53,8 +53,8 @@ final class StoreAccess: StoreReading {
         try await read { (view) throws(HoldfastError) in try StoreState(view) }
     }
 
-    func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
-        try await withReconnect { (control) throws(HoldfastError) in try await control.answer(request) }
+    func respond(to request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
+        try await withReconnect { (control) throws(HoldfastError) in try await control.respond(to: request) }
     }
 
     /// Executes a command like the corresponding controller method; `more` holds additional request fields.
@@ -64,7 +64,7 @@ final class StoreAccess: StoreReading {
             preconditionFailure("no control request exists for the command \(command)")
         }
         request.members.all += more.all
-        return try FailoverOutcome(try await answer(request))
+        return try FailoverOutcome(try await respond(to: request))
     }
 
     /// Claims a queue for this client, and returns the entries at its head.
@@ -85,7 +85,7 @@ final class StoreAccess: StoreReading {
             "region": region, "from": position, "entries": entriesMax, "bytes": bytesMax, "interrupt": interrupts,
             "waitMs": interrupts || isOwn || entriesMax == 0 || position != nil ? 0 : 100,
         ]
-        return try ReplayStore.Head(try await answer(ControlMessage("batch", members)))
+        return try ReplayStore.Head(try await respond(to: ControlMessage("batch", members)))
     }
 
     // MARK: Finding the store
@@ -184,7 +184,7 @@ private struct LocalControl: Control {
         try await LocalQueues(controller).read(body)
     }
 
-    func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
+    func respond(to request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
         try await session.respond(to: request, report: report)
     }
 
@@ -225,13 +225,13 @@ private struct ServiceControl: Control {
     func read<Value: Sendable>(
         _ body: @escaping @Sendable (borrowing StoreView) throws(HoldfastError) -> Value
     ) async throws(HoldfastError) -> Value {
-        if client.isReplica { _ = try await answer(ControlMessage("look")) }
+        if client.isReplica { _ = try await respond(to: ControlMessage("look")) }
         return try StoreReader.open(StoreLocation(path).store).withSnapshot(body)
     }
 
-    func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
+    func respond(to request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
         try await withTaskCancellationHandler {
-            await runBlocking(on: queue) { () throws(HoldfastError) in try client.ask(request, report: report) }
+            await runBlocking(on: queue) { () throws(HoldfastError) in try client.execute(request, report: report) }
         } onCancel: {
             client.shutDown()
         }.get()
@@ -240,7 +240,7 @@ private struct ServiceControl: Control {
     func close() async {
         // Ask the replica to flush, because the next command may read its files. If the request fails, the change
         // reaches the files a second later anyway.
-        if client.isReplica { _ = try? await answer(ControlMessage("look")) }
+        if client.isReplica { _ = try? await respond(to: ControlMessage("look")) }
         client.shutDown()
     }
 }
@@ -259,7 +259,7 @@ private struct RemoteControl: Control {
         return try await runBlocking(on: queue) { () throws(HoldfastError) in
             let node = try RemoteNode(url)
             let codec = try node.openReader().codec
-            let hello = try node.ask(ControlMessage("hello", ["version": ControlMessage.version]), within: 60_000)
+            let hello = try node.execute(ControlMessage("hello", ["version": ControlMessage.version]), within: 60_000)
             let now = try hello.read { (members) throws(JSONError) in try members.required("nowMs", Timestamp.self) }
             return Self(codec: codec, node: node, zero: now.advanced(by: -System.elapsedMilliseconds), queue: queue)
         }.get()
@@ -273,8 +273,8 @@ private struct RemoteControl: Control {
         try await runBlocking(on: queue) { () throws(HoldfastError) in try node.openReader().withSnapshot(body) }.get()
     }
 
-    func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
-        try await runBlocking(on: queue) { () throws(HoldfastError) in try node.ask(request, within: -1) }.get()
+    func respond(to request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
+        try await runBlocking(on: queue) { () throws(HoldfastError) in try node.execute(request, within: -1) }.get()
     }
 
     func close() {}

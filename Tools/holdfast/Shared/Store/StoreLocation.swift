@@ -78,7 +78,7 @@ struct StoreLocation: Sendable {
     }
 
     private func regionHealth() -> [JSONFields] {
-        let health = try? connect(within: 500)?.ask(ControlMessage("health"), within: 500)
+        let health = try? connect(within: 500)?.execute(ControlMessage("health"), within: 500)
         return (try? health?.members.required("regions", [JSONFields].self)) ?? []
     }
 
