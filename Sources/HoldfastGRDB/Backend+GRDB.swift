@@ -50,7 +50,7 @@ extension ReplicatedDatabase.Backend {
         )
         // The queue is never idle during a batch, so all other work on a serial target queue would wait for its end.
         if configuration.targetQueue == nil, configuration.writeTargetQueue == nil {
-            backend.executor = HandedExecutor { job in queue.asyncWriteWithoutTransaction { _ in job() } }
+            backend.executor = ClosureExecutor { job in queue.asyncWriteWithoutTransaction { _ in job() } }
         }
         backend.causeByCode = { ($0 as? DatabaseError)?.cause }
         backend.isTransient = { ($0 as? DatabaseError)?.cause.isTransient }

@@ -23,7 +23,7 @@ import Testing
     {
         var (admission, report) = (SpaceAdmission(), Self.report("a", queueBytesMax: 100))
         report.space?.freeBytes = 600
-        admission.hold(70, until: 5)
+        admission.reserve(70, until: 5)
         admission.update([report])
         #expect(Self.admits(admission, 30) && !Self.admits(admission, 31))
         report.syncedIndex = 5

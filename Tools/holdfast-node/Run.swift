@@ -79,7 +79,7 @@ struct Run: AsyncParsableCommand {
     private static let reloadSignals: [UnixSignal] = [.sighup, .sigusr1, .sigusr2]
 
     func run() async throws {
-        System.obeyEndingSignals()
+        System.enableTerminationSignals()
         FileDescriptors.raiseLimit()
         // From here on, these signals do not kill the process, but are buffered until it reads them from `signals`.
         let signals = await UnixSignalsSequence(trapping: [.sigint, .sigterm] + Self.reloadSignals)

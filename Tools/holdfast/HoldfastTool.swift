@@ -53,7 +53,7 @@ import HoldfastToolOptions
 
     static func main() async {
         System.ignoreSignals()
-        System.obeyEndingSignals()
+        System.enableTerminationSignals()
         FileDescriptors.occupyStandard()
         let arguments = Array(CommandLine.arguments.dropFirst())
         do {

@@ -154,8 +154,8 @@ package struct NodeClient: Sendable {
         return result
     }
 
-    private static let executor: HandedExecutor = {
+    private static let executor: ClosureExecutor = {
         let queue = DispatchQueue(label: "holdfast.node-client")
-        return HandedExecutor { queue.async(execute: $0) }
+        return ClosureExecutor { queue.async(execute: $0) }
     }()
 }

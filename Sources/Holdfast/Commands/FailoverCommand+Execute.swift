@@ -192,7 +192,9 @@ extension FailoverCommand {
         in transaction: inout StoreTransaction
     ) throws(HoldfastError) -> FailoverOutcome {
         guard transaction.core.failover != nil else {
-            let first = try deciding { () throws(FailoverError) in try FailoverMachine(configuration: new, now: now) }
+            let first = try mappingFailoverErrors { () throws(FailoverError) in
+                try FailoverMachine(configuration: new, now: now)
+            }
             try transaction.checkShares(new, limits)
             transaction.core.failover = FailoverState(first, stored: nil, time: nil)
             transaction.core.epoch = first.epoch

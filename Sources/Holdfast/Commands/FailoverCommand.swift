@@ -83,7 +83,7 @@ package enum FailoverCommand: Sendable, Hashable {
 
         /// Throws if a precondition does not hold.
         package func check(_ machine: FailoverMachine) throws(HoldfastError) {
-            try deciding { () throws(FailoverError) in try machine.checkEpoch(ifEpoch) }
+            try mappingFailoverErrors { () throws(FailoverError) in try machine.checkEpoch(ifEpoch) }
             guard let ifRegions, ifRegions != machine.configuration.regions else { return }
             throw HoldfastError(
                 code: .illegalTransition,

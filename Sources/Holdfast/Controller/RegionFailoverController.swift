@@ -76,7 +76,7 @@ public final class RegionFailoverController: Sendable {
     ) async throws(HoldfastError) -> RegionFailoverController {
         let storeClock = StoreClock(time.reading)
         let clock = ControllerClock(time, storeClock)
-        let machine = try deciding { () throws(FailoverError) in
+        let machine = try mappingFailoverErrors { () throws(FailoverError) in
             try FailoverMachine(configuration: configuration, now: clock.now)
         }
         try QueueLimits.checkShares(
@@ -195,7 +195,7 @@ public final class RegionFailoverController: Sendable {
     public func state(of region: RegionID) throws(HoldfastError) -> RegionState { try status(of: region).state }
 
     private func status(of region: RegionID) throws(HoldfastError) -> RegionStatus {
-        try deciding { () throws(FailoverError) in try failover.committed.status(of: region) }
+        try mappingFailoverErrors { () throws(FailoverError) in try failover.committed.status(of: region) }
     }
 
     /// How many writes a region has not received.

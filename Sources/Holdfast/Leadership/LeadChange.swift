@@ -110,7 +110,7 @@ package struct LeadChange {
     {
         let machine = try await target.linearizableMachine()
         // The epoch cannot change while the failover stays pending, so it need not be checked again in the command.
-        try deciding { () throws(FailoverError) in try machine.checkEpoch(ifEpoch) }
+        try mappingFailoverErrors { () throws(FailoverError) in try machine.checkEpoch(ifEpoch) }
         guard machine.actingPrimary == failed, let closing = machine.leases.closing, closing.number == number,
             !closing.isHandover
         else {
@@ -171,7 +171,7 @@ package struct LeadChange {
         var deadline = Deadline(after: within, on: time)
         var machine = try await target.linearizableMachine()
         while true {
-            try deciding { () throws(FailoverError) in try machine.checkEpoch(ifEpoch) }
+            try mappingFailoverErrors { () throws(FailoverError) in try machine.checkEpoch(ifEpoch) }
             var progress = LeadProgress(stage: .catchingUp, primary: machine.actingPrimary)
             try await poll(at: region, machine, &progress)
             let queue = progress.behind
@@ -225,7 +225,7 @@ package struct LeadChange {
     {
         let queue = QueueSummary(try await target.store.statistics(of: region), now: target.now)
         (progress.target, progress.behind) = (region, queue)
-        try deciding { () throws(FailoverError) in try machine.checkHandover(to: region, [region: queue]) }
+        try mappingFailoverErrors { () throws(FailoverError) in try machine.checkHandover(to: region, [region: queue]) }
     }
 
     // MARK: Steps and messages

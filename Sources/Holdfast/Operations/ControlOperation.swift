@@ -139,10 +139,10 @@ package struct ControlOperation: Sendable {
     private static let replays: [String: Self] = [
         "batch": Self(nil, ["region", "from", "entries", "bytes", "waitMs", "interrupt"]),
         "take": Self(nil, ["region", "queue", "through"]) { (request) throws(JSONError) in
-            .take(try request.region(), through: try request.place("through"))
+            .take(try request.region(), through: try request.queuePlace("through"))
         },
         "set-attempts": Self(nil, ["region", "queue", "position", "attempts"]) { (request) throws(JSONError) in
-            .setAttempts(try request.region(), at: try request.place("position"), try request.required("attempts"))
+            .setAttempts(try request.region(), at: try request.queuePlace("position"), try request.required("attempts"))
         },
         "park": Self(nil, ["region", "queue", "first", "through", "byKey", "attempts", "reason", "rowBytes"]) {
             (request) throws(JSONError) in .park(try request.region(), try ParkedEntries(request))
@@ -153,7 +153,7 @@ package struct ControlOperation: Sendable {
 extension JSONFields {
     fileprivate func region() throws(JSONError) -> RegionID { try required("region") }
 
-    fileprivate func place(_ name: String) throws(JSONError) -> FailoverCommand.QueuePlace {
+    fileprivate func queuePlace(_ name: String) throws(JSONError) -> FailoverCommand.QueuePlace {
         FailoverCommand.QueuePlace(queue: try required("queue"), position: try required(name))
     }
 }

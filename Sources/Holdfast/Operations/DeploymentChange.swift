@@ -91,8 +91,8 @@ package struct DeploymentChange: Sendable {
         } catch {
             guard error.code == .notConfigured else { throw error }
         }
-        // Only a log without a deployment ignores the epoch, and no deployment has the epoch 0. So the command changes
-        // nothing if another replica or an operator was faster.
+        // `ifEpoch: 0` makes the command create-only: the epoch is checked only if a deployment exists, and epochs
+        // start at 1. So it changes nothing if another replica or an operator has created the deployment first.
         let limits = limits(changing: .unlimited)
         let command = FailoverCommand.configure(configuration, limits: limits, force: false, ifEpoch: 0)
         do throws(HoldfastError) {

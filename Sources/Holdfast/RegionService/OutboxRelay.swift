@@ -79,7 +79,7 @@ final class OutboxRelay: RegionWorker {
     /// waiting.
     private func relay() async throws -> Bool {
         let now = System.wallMilliseconds
-        let copied = try await OutboxRepair.adopt(for: region, ownedAt: ownedAt.withLock { $0 }, query: query)
+        let copied = try await OutboxRepair.takeOwnership(for: region, ownedAt: ownedAt.withLock { $0 }, query: query)
         ownedAt.withLock { $0 = now }
         if copied > 0 {
             logger.warning(

@@ -41,7 +41,7 @@ enum OutboxRepair {
     ///
     /// `ownedAt`: Writes made at or after this wall-clock time are known to be this region's.
     /// - Returns: The number of writes that were moved to the table `holdfast_outbox_copied`.
-    static func adopt(for region: RegionID, ownedAt: Int64, query: RegionService.Query) async throws -> Int {
+    static func takeOwnership(for region: RegionID, ownedAt: Int64, query: RegionService.Query) async throws -> Int {
         let owner = String(XXH3.hash64(Array(region.rawValue.utf8).span) >> 1)
         let found = try await query("SELECT CAST(incarnation AS TEXT) FROM holdfast_outbox_counter WHERE id = 2")
         guard found != [owner] else { return 0 }

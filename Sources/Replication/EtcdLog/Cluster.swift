@@ -72,7 +72,7 @@ final class Cluster: Sendable {
             state.revisionSeen = max(state.revisionSeen, header.revision)
             return !state.isClosed && state.members.claimRefresh()
         }
-        if isDue { Task.here { [self] in await refreshMembers(of: id ?? header.clusterID) } }
+        if isDue { Task.onPreferredExecutor { [self] in await refreshMembers(of: id ?? header.clusterID) } }
     }
 
     /// Switches from `connection` to another member, unless another task has already done so.

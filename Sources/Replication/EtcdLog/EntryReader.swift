@@ -165,7 +165,7 @@ struct EntryReader: Sendable {
     private func watch(_ connection: Connection) async throws -> Ending {
         guard let start = try await findStart(connection) else { return .needsKeys }
         let request = WireWatchRequest.with {
-            $0 = .unshared(from: log.keys.head, through: log.keys.entries.end, startingAt: start.revision)
+            $0 = .withUniqueRange(from: log.keys.head, through: log.keys.entries.end, startingAt: start.revision)
             $0.createRequest.filters = [.nodelete]
             $0.createRequest.fragment = true
         }

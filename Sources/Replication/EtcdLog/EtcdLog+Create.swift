@@ -20,7 +20,7 @@ extension EtcdLog: NewLog {
         return nil
     }
 
-    package func drawIdentity() async throws(HoldfastError) -> [UInt8] {
+    package func generateIdentity() async throws(HoldfastError) -> [UInt8] {
         [try await read(keys.logID).header.clusterID, .random(in: 0...(.max)), .random(in: 0...(.max))].flatMap(
             Election.bytes
         )
@@ -29,7 +29,7 @@ extension EtcdLog: NewLog {
     package func create(_ identity: [UInt8], trimmedThrough index: UInt64, first: CommandEnvelope)
         async throws(HoldfastError)
     {
-        guard try await drawIdentity().prefix(8) == identity.prefix(8) else {
+        guard try await generateIdentity().prefix(8) == identity.prefix(8) else {
             throw HoldfastError(
                 code: .logWentBack,
                 message:

@@ -63,7 +63,7 @@ private struct EtcdEntries: AsyncSequence, Sendable {
 
         func next(isolation: isolated (any Actor)?) async throws -> LogDelivery? {
             if task == nil {
-                task = Task.here { [log, index, handoff] in
+                task = Task.onPreferredExecutor { [log, index, handoff] in
                     do {
                         try await EntryReader(log: log, index: index, handoff: handoff).run()
                         handoff.finish()

@@ -200,7 +200,11 @@ extension EtcdLog {
     /// Waits until the key `leader` is written or deleted after `revision`, or until the watch fails or times out.
     private func waitForLeaderChange(after revision: Int64) async {
         let connection = cluster.current
-        let request = WireWatchRequest.unshared(from: keys.leader, through: keys.leader, startingAt: revision + 1)
+        let request = WireWatchRequest.withUniqueRange(
+            from: keys.leader,
+            through: keys.leader,
+            startingAt: revision + 1
+        )
         // The timeout makes the caller read the key again, even if the etcd member has silently dropped the watch.
         let timeout = Duration.seconds(cluster.configuration.leaseSeconds)
         do {

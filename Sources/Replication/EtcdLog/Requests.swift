@@ -75,7 +75,7 @@ extension WireWatchRequest {
     ///
     /// `etcd grpc-proxy` merges the watches of one range. It does so even if one of them is still catching up, which
     /// then misses events. The range therefore ends with `last`, a zero byte and a random suffix.
-    static func unshared(from first: Key, through last: Key, startingAt revision: Int64) -> Self {
+    static func withUniqueRange(from first: Key, through last: Key, startingAt revision: Int64) -> Self {
         .with {
             $0.createRequest.key = Data(first.bytes)
             $0.createRequest.rangeEnd = Data(last.next.bytes + UUID().uuidString.utf8)

@@ -87,7 +87,7 @@ package struct ClusterRestore: Sendable {
         let (recorded, existing) = (try recordedIdentity(for: request), try await log.existingIdentity())
         guard existing == nil || existing == recorded else { throw logExists }
         var identity = recorded ?? []
-        if recorded == nil { identity = try await log.drawIdentity() }
+        if recorded == nil { identity = try await log.generateIdentity() }
         let cluster = "the cluster with the log \(identity.hex) (\(log.name))"
         let moves = found.isLocalStore || found.movedTo?.contains(identity.hex) == true
         try checkSource(found, moves: moves)

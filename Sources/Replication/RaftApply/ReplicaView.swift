@@ -19,7 +19,7 @@ public struct ReplicaView: Sendable, Hashable {
         self.init(index: index, machine: nil, queues: try view.regionRows().map { QueueStatistics($0.0, $0.1) })
         guard !queues.isEmpty else { return }
         let snapshot = try MachineRows.load(queues.map(\.region), rows: try view.machineRows())
-        machine = try deciding { () throws(FailoverError) in try FailoverMachine(restoring: snapshot) }
+        machine = try mappingFailoverErrors { () throws(FailoverError) in try FailoverMachine(restoring: snapshot) }
     }
 }
 

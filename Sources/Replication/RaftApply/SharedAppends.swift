@@ -108,7 +108,7 @@ final class SharedAppends: Sendable {
         }
         guard !calls.isEmpty else { return }
         // Propose in a separate task, so that cancelling one caller does not cancel the appends of the other callers.
-        Task.here {
+        Task.onPreferredExecutor {
             let outcome = await self.propose(calls.flatMap(\.writes), to: calls[0].target)
             self.linger(for: calls.count, sentAt: now)
             await self.complete(calls, with: outcome)

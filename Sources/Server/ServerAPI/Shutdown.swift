@@ -51,7 +51,8 @@ package final class Shutdown: Sendable {
             try? await Task.sleep(for: .milliseconds(pause))
         }
         change { $0.phase = .draining }
-        _ = await within(drainsAt + Self.graceMilliseconds - System.elapsedMilliseconds) { () -> Void? in
+        _ = await withTimeout(milliseconds: drainsAt + Self.graceMilliseconds - System.elapsedMilliseconds) {
+            () -> Void? in
             await self.wait { $0.delays == 0 }
         }
         change { $0.phase = .overdue }

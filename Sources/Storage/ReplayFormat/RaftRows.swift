@@ -146,8 +146,7 @@ package enum RaftRows {
         case digest(UInt64)
     }
 
-    /// Decodes a key.
-    package static func subject(_ key: [UInt8]) throws(FormatError) -> Subject {
+    package static func decodeKey(_ key: [UInt8]) throws(FormatError) -> Subject {
         var reader = ByteReader(key.span)
         let prefix = try reader.byte("kind")
         func session(_ reader: inout ByteReader) throws(FormatError) -> SessionBytes {
@@ -172,7 +171,7 @@ package enum RaftRows {
     /// The fields of a row that must be equal on all replicas.
     ///
     /// The message of an outcome is left out, because it can differ between versions.
-    package static func agreed(_ key: [UInt8], _ fields: [UInt8]) -> [UInt8] {
+    package static func replicatedFields(_ key: [UInt8], _ fields: [UInt8]) -> [UInt8] {
         guard key.first == outcomePrefix, let outcome = try? Outcome(decoding: fields.span) else { return fields }
         return outcome.agreed
     }
@@ -182,7 +181,7 @@ package enum RaftRows {
         var bytes: [UInt8] = []
         bytes.append(bigEndian: UInt16(key.count))
         bytes.append(contentsOf: key)
-        bytes.append(contentsOf: agreed(key, fields))
+        bytes.append(contentsOf: replicatedFields(key, fields))
         return XXH3.hash128(bytes.span)
     }
 

@@ -136,7 +136,7 @@ package enum RowRules {
     }
 
     private static func checkRaftRow(_ key: [UInt8], _ fields: [UInt8]) throws(FormatError) {
-        switch try RaftRows.subject(key) {
+        switch try RaftRows.decodeKey(key) {
         case .applied:
             let applied = try RaftRows.Applied(decoding: fields.span)
             guard applied.hasTime || applied.time == Timestamp(milliseconds: 0) else {

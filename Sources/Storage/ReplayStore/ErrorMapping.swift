@@ -32,7 +32,7 @@ package func engine<Result: ~Copyable>(_ body: () throws(LMDBError) -> Result) t
 }
 
 /// Runs `body`, which calls the failover state machine, and rethrows its `FailoverError` as a `HoldfastError`.
-package func deciding<Result>(_ body: () throws(FailoverError) -> Result) throws(HoldfastError) -> Result {
+package func mappingFailoverErrors<Result>(_ body: () throws(FailoverError) -> Result) throws(HoldfastError) -> Result {
     do throws(FailoverError) {
         return try body()
     } catch {

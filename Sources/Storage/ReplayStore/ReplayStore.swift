@@ -127,7 +127,7 @@ package final class ReplayStore: Sendable {
         prepare: @Sendable (inout StoreTransaction) throws(HoldfastError) -> Value,
         onOpen: (Result<(ReplayStore, Value), HoldfastError>) -> Void
     ) {
-        System.holdBackFileSizeSignal()
+        System.blockFileSizeSignal()
         let groupCommit = GroupCommit()
         var directory: StoreDirectory?
         var failure: HoldfastError?

@@ -28,7 +28,7 @@ package enum StoreProgress {
 
     package static func observe(_ observer: @escaping Observer) { registration.withLock { $0.observer = observer } }
 
-    package static func note(_ pass: Pass, _ done: UInt64, of total: UInt64? = nil) {
+    package static func report(_ pass: Pass, _ done: UInt64, of total: UInt64? = nil) {
         registration.withLock { $0 }.observer?(pass, done, total)
     }
 }

@@ -74,7 +74,7 @@ private import HoldfastPlatform
 
     private func run() {
         // With older versions of libcurl, a TLS write to a closed connection raises SIGPIPE, which ends the process.
-        System.holdBackBrokenPipeSignal()
+        System.blockBrokenPipeSignal()
         var running: [(call: Call, transfer: Transfer)] = []
         while true {
             running += waiting.withLock { exchange(&$0, with: []) }.compactMap(begin)

@@ -262,7 +262,7 @@ package struct Database: Sendable, Hashable {
     /// Whether the database contains `key`; this also verifies that its value can safely be replaced or removed.
     ///
     /// - Throws: `MDB_CORRUPTED` if the value's overflow header claims pages of other data.
-    package func hasOwnPair(_ key: [UInt8], in database: Database) throws(LMDBError) -> Bool {
+    package func hasVerifiedPair(_ key: [UInt8], in database: Database) throws(LMDBError) -> Bool {
         guard let cursor = try unsafe verifiedPair(key, in: database) else { return false }
         unsafe mdb_cursor_close(cursor.pointer)
         return true

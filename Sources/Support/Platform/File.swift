@@ -66,7 +66,7 @@ package struct FileIdentity: Sendable, Hashable {
     }
 
     /// Creates an unnamed file in memory with the content `bytes`, positioned at its start.
-    package static func memory(_ name: String, holding bytes: [UInt8]) throws(SystemError) -> File {
+    package static func inMemory(_ name: String, holding bytes: [UInt8]) throws(SystemError) -> File {
         let closeOnExec: UInt32 = 1
         let descriptor = unsafe memfd_create(name, closeOnExec)
         guard descriptor >= 0 else { throw SystemError(call: "memfd_create", number: errno, path: name) }
@@ -233,7 +233,7 @@ package struct FileIdentity: Sendable, Hashable {
     }
 
     /// When the file or its name last changed, in nanoseconds of wall time, with the precision of the system's timer.
-    package func changed() throws(SystemError) -> Int64 {
+    package func changeTime() throws(SystemError) -> Int64 {
         let time = try status().st_ctim
         return Int64(time.tv_sec) * 1_000_000_000 + Int64(time.tv_nsec)
     }

@@ -26,7 +26,7 @@ package enum HostLookup {
             lookups[host] = lookup
             return lookup
         }
-        guard let result = await within(milliseconds, { await lookup.value }) else {
+        guard let result = await withTimeout(milliseconds: milliseconds, { await lookup.value }) else {
             throw Failure(description: "no name server has responded")
         }
         lookups.withLock { if $0[host] == lookup { $0[host] = nil } }

@@ -118,7 +118,7 @@ package struct ShellCommand: Sendable {
 
     private func start() throws(SystemError) -> (process: ChildProcess, standardError: File, standardInput: File) {
         let standardError = try File.pipe("standard error")
-        let standardInput = try File.memory("batch", holding: input)
+        let standardInput = try File.inMemory("batch", holding: input)
         let process = try ChildProcess(
             "/bin/sh",
             ["-c", text],

@@ -82,7 +82,9 @@ private import Glibc
                 state.isSleeping = state.jobs.isEmpty && !state.isEnded
                 return (state.jobs, state.isEnded)
             }
-            for (index, job) in jobs.enumerated() { WaitingRequests.behind(jobs.count - index - 1) { run(job) } }
+            for (index, job) in jobs.enumerated() {
+                WaitingRequests.withQueueDepth(jobs.count - index - 1) { run(job) }
+            }
             guard jobs.isEmpty else { continue }
             if isEnded { return }
             sleep(&waits)

@@ -84,19 +84,19 @@ package enum System {
     }
 
     /// Blocks SIGPIPE on this thread, so that a write to a closed connection fails with `EPIPE`.
-    package static func holdBackBrokenPipeSignal() {
+    package static func blockBrokenPipeSignal() {
         var signals = signalSet([SIGPIPE])
         unsafe pthread_sigmask(SIG_BLOCK, &signals, nil)
     }
 
     /// Blocks SIGXFSZ on this thread, so that a write beyond the limit for the size of files fails with `EFBIG`.
-    package static func holdBackFileSizeSignal() {
+    package static func blockFileSizeSignal() {
         var signals = signalSet([SIGXFSZ])
         unsafe pthread_sigmask(SIG_BLOCK, &signals, nil)
     }
 
     /// Blocks SIGXFSZ on this thread only while `body` runs, so that a write beyond the size limit fails with `EFBIG`.
-    package static func holdingBackFileSizeSignal<Value, Failure: Error>(
+    package static func withFileSizeSignalBlocked<Value, Failure: Error>(
         _ body: () throws(Failure) -> Value
     ) throws(Failure) -> Value {
         var signals = signalSet([SIGXFSZ])

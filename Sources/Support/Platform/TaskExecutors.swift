@@ -1,29 +1,29 @@
 private import Synchronization
 
 /// A task executor that passes each job to a closure, such as an event loop's `execute`.
-public final class HandedExecutor: TaskExecutor {
+package final class ClosureExecutor: TaskExecutor {
     private let execute: @Sendable (@escaping @Sendable () -> Void) -> Void
 
     /// Creates an executor from a closure, which must run each job that it is given exactly once.
-    public init(_ execute: @escaping @Sendable (@escaping @Sendable () -> Void) -> Void) { self.execute = execute }
+    package init(_ execute: @escaping @Sendable (@escaping @Sendable () -> Void) -> Void) { self.execute = execute }
 
     /// Passes a job to the closure.
-    public func enqueue(_ job: consuming ExecutorJob) {
+    package func enqueue(_ job: consuming ExecutorJob) {
         let job = UnownedJob(job)
         execute { unsafe job.runSynchronously(on: self.asUnownedTaskExecutor()) }
     }
 }
 
-extension HandedExecutor {
+extension ClosureExecutor {
     /// Creates an executor for a server that handles its requests on one event loop.
     ///
     /// The executor counts the jobs that are queued on the loop. While other jobs are waiting, an append does not run
     /// its transaction on the loop's thread, so that concurrent appends can share one sync through group commit.
-    public static func forRequests(_ execute: @escaping @Sendable (@escaping @Sendable () -> Void) -> Void) -> Self {
+    package static func forRequests(_ execute: @escaping @Sendable (@escaping @Sendable () -> Void) -> Void) -> Self {
         let queued = Atomic(0)
         return Self { job in
             queued.add(1, ordering: .relaxed)
-            execute { WaitingRequests.behind(queued.subtract(1, ordering: .relaxed).newValue, run: job) }
+            execute { WaitingRequests.withQueueDepth(queued.subtract(1, ordering: .relaxed).newValue, run: job) }
         }
     }
 }
@@ -31,7 +31,7 @@ extension HandedExecutor {
 extension Task where Failure == Never {
     /// Starts a task on the executor that the current task prefers; `Task.init` would use the global one.
     @discardableResult
-    public static func here(_ operation: sending @escaping () async -> Success) -> Task {
+    package static func onPreferredExecutor(_ operation: sending @escaping () async -> Success) -> Task {
         let executor = unsafe withUnsafeCurrentTask { unsafe $0?.unownedTaskExecutor?.asTaskExecutor() }
         return Task(executorPreference: executor, operation: operation)
     }

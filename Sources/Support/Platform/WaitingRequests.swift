@@ -18,7 +18,7 @@ package enum WaitingRequests {
     package static var exist: Bool { unsafe pthread_getspecific(key) != nil }
 
     /// Runs `job`, during which ``exist`` reports whether `count`, the number of jobs queued behind it, is above zero.
-    static func behind(_ count: Int, run job: () -> Void) {
+    static func withQueueDepth(_ count: Int, run job: () -> Void) {
         unsafe pthread_setspecific(key, UnsafeRawPointer(bitPattern: count))
         job()
         pthread_setspecific(key, nil)

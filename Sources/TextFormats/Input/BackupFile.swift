@@ -20,7 +20,7 @@ package enum BackupFile {
                 + "DIR FILE"
         }
         let isTar = bytes.dropFirst(257).starts(with: "ustar".utf8)
-        let what = isTar ? "a tar archive" : FileKind.foreign(bytes)?.what ?? "a file"
+        let what = isTar ? "a tar archive" : FileKind.detectBinary(bytes)?.what ?? "a file"
         return "\(name) is \(what), but a backup is a directory with the file data.mdb. If it contains a backup or a "
             + "dump, unpack it first."
     }

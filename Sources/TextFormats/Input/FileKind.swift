@@ -19,7 +19,7 @@ enum FileKind {
     private static let sheet = "Export the sheet as CSV in UTF-8, and convert its rows to JSON objects."
 
     /// The kind of an input that starts with `bytes`; nil if it may be text.
-    static func foreign(_ bytes: [UInt8]) -> ForeignInput? {
+    static func detectBinary(_ bytes: [UInt8]) -> ForeignInput? {
         if let kind = packed.first(where: { bytes.starts(with: $0.beginning) }) {
             return ForeignInput(
                 what: "compressed with \(kind.name)",

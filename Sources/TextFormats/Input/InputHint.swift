@@ -1,7 +1,7 @@
 /// Guesses what an invalid object is, to help users whose input is not JSON.
 package enum InputHint {
     /// Returns an error that names the probable mistake, such as CSV or single quotes; nil to use the parser's error.
-    package static func fault(_ object: InputObject) -> MalformedLine? {
+    package static func diagnose(_ object: InputObject) -> MalformedLine? {
         let text = object.text
         if let place = firstInvalidOffset(text) { return notUTF8(object, text.startIndex + place) }
         guard let first = text.first(where: { $0 > 0x20 }) else { return nil }

@@ -79,7 +79,7 @@ struct ObjectScan {
         endsLine = true
     }
 
-    private mutating func found(_ end: Int, next: Int) -> Bool {
+    private mutating func finishObject(at end: Int, next: Int) -> Bool {
         (self.end, index) = (end, next)
         return true
     }
@@ -132,7 +132,7 @@ struct ObjectScan {
                 guard canContinue(with: byte) else {
                     isBroken = true
                     place = lineStart
-                    return found(lineStart - 1, next: lineStart)
+                    return finishObject(at: lineStart - 1, next: lineStart)
                 }
             }
             switch byte {
@@ -206,15 +206,15 @@ struct ObjectScan {
         if isLineStart, byte > 0x20 || byte == 0x1E {
             isLineStart = false
             if !isInside {
-                if byte == UInt8(ascii: "}") { return found(index + 1, next: index + 1) }
+                if byte == UInt8(ascii: "}") { return finishObject(at: index + 1, next: index + 1) }
                 let begins = byte == UInt8(ascii: "{") || byte == UInt8(ascii: "[") || byte == UInt8(ascii: "]")
-                if begins || byte == 0x1E { return found(lineStart - 1, next: lineStart) }
+                if begins || byte == 0x1E { return finishObject(at: lineStart - 1, next: lineStart) }
             }
         }
         if around.isLineEnd(byte) {
             guard line > firstLine else {
                 endsLine = true
-                return found(index, next: index)
+                return finishObject(at: index, next: index)
             }
             beginLine()
         }

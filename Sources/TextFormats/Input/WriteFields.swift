@@ -26,7 +26,7 @@ package struct WriteFields {
             if let fault = object.fault { throw JSONError(fault) }
             try read(object.text.span, column: object.column, before)
         } catch {
-            throw InputHint.fault(object) ?? MalformedLine(error)
+            throw InputHint.diagnose(object) ?? MalformedLine(error)
         }
     }
 

@@ -13,10 +13,10 @@ package struct FileSetting: Sendable, Hashable {
     package init(_ name: String, written: String? = nil) { (self.name, self.written) = (name, written) }
 
     /// The text that may be shown for `path`; nil if there is none.
-    package func shown(_ path: String) -> String? { written ?? (FileSystem.exists(path) ? path : nil) }
+    package func displayText(for path: String) -> String? { written ?? (FileSystem.exists(path) ? path : nil) }
 
     /// Names the file in a sentence, as in "file 'tls.key' of --key".
     package func file(at path: String) -> String {
-        shown(path).map { "file '\(printable($0))' of \(name)" } ?? "file of \(name)"
+        displayText(for: path).map { "file '\(printable($0))' of \(name)" } ?? "file of \(name)"
     }
 }

@@ -37,7 +37,7 @@ struct TextDecoder {
             // processed at once.
             let isPlain = held.count > 1 && held.allSatisfy { $0 > 0 && $0 < 0x80 }
             guard held.count >= 4 || isPlain || piece.isEmpty else { return [] }
-            if let foreign = FileKind.foreign(held) { throw foreign }
+            if let foreign = FileKind.detectBinary(held) { throw foreign }
             encoding = Self.encoding(of: held)
         }
         guard case .wide(let width, let isBig)? = encoding else {

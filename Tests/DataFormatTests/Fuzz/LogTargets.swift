@@ -146,8 +146,8 @@ enum LogTargets {
         decode: { input in
             guard let count = input.first, input.count > Int(count) else { return false }
             let (key, fields) = (Array(input[1..<(1 + Int(count))]), Array(input[(1 + Int(count))...]))
-            guard let subject = try? RaftRows.subject(key) else { return false }
-            _ = RaftRows.agreed(key, fields)
+            guard let subject = try? RaftRows.decodeKey(key) else { return false }
+            _ = RaftRows.replicatedFields(key, fields)
             switch subject {
             case .applied:
                 guard let row = try? RaftRows.Applied(decoding: fields.span) else { return false }

@@ -17,7 +17,7 @@ final class Relay: Sendable {
         endpoint = "127.0.0.1:\(server.channel.localAddress?.port ?? 0)"
         let (gate, loop) = (gate, server.channel.eventLoop)
         // Tests that wait for processes can block every thread of the cooperative pool, which would starve the relay.
-        running = Task(executorPreference: HandedExecutor { loop.execute($0) }) {
+        running = Task(executorPreference: ClosureExecutor { loop.execute($0) }) {
             try await Self.serve(server, target, gate)
         }
     }

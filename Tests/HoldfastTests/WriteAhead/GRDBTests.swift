@@ -57,7 +57,7 @@ import Testing
                 try db.execute(sql: write.valueText)
                 return nil
             }
-            backends[name]?.executor = HandedExecutor { queue.async(execute: $0) }
+            backends[name]?.executor = ClosureExecutor { queue.async(execute: $0) }
             let hasViolations = try #require(backends[name]).hasDeferredViolations
             backends[name]?.hasDeferredViolations = {
                 record(name)

@@ -38,7 +38,7 @@ extension LogService: NewLog {
     var name: String { endpoint.host.name }
 
     func existingIdentity() -> [UInt8]? { nil }
-    func drawIdentity() -> [UInt8] { identity }
+    func generateIdentity() -> [UInt8] { identity }
 
     func create(_ identity: [UInt8], trimmedThrough index: UInt64, first: CommandEnvelope) async throws(HoldfastError) {
         log.skipIndices(index)

@@ -68,7 +68,9 @@ final class ClientCertificates: Sendable {
                 (tls.authorityPath, tls.settings.authority, false),
             ]
             for case (let path?, let setting, let isChain) in files {
-                guard let bytes = try? TextFile.bytes(at: path), let shown = setting.shown(path) else { continue }
+                guard let bytes = try? TextFile.bytes(at: path), let shown = setting.displayText(for: path) else {
+                    continue
+                }
                 let source = Source(bytes: bytes, shown: shown, isChain: isChain)
                 current[source] =
                     known[source]

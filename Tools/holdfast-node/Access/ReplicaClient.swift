@@ -29,7 +29,8 @@ struct ReplicaClient: Sendable {
 
     /// Returns the status code and the complete body of the response.
     func read(_ url: URL, atMost milliseconds: Int64) async throws(Failure) -> (status: Int, body: [UInt8]) {
-        let response = await within(milliseconds) { () -> Result<(status: Int, body: [UInt8]), Failure>? in
+        let response = await withTimeout(milliseconds: milliseconds) {
+            () -> Result<(status: Int, body: [UInt8]), Failure>? in
             var body: [UInt8] = []
             do throws(Failure) {
                 // The lookup times out first, so that the error names it.

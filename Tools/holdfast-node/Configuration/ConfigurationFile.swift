@@ -38,7 +38,7 @@ final class ConfigurationFile: Sendable {
         guard let reader else { return }
         // Reading and parsing block, and the cooperative pool of a small container has only one thread.
         let queue = DispatchQueue(label: "holdfast.configuration")
-        try await withTaskExecutorPreference(HandedExecutor { queue.async(execute: $0) }) {
+        try await withTaskExecutorPreference(ClosureExecutor { queue.async(execute: $0) }) {
             var (reader, last) = (reader, reader.text())
             while true {
                 try await Task.sleep(for: .milliseconds(500))

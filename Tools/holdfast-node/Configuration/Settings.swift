@@ -68,7 +68,7 @@ struct Settings: Sendable {
         let fields = try table(json, at: path, keys: DeploymentChange.creationMembers)
         var key: String?
         /// The library's messages quote values, so they cannot be used for a field that has a variable.
-        func mistake(in field: String?, _ cause: String) -> Mistake {
+        func settingError(in field: String?, _ cause: String) -> Mistake {
             let path = path + fields.keys.filter { $0 == field }
             guard let field, let text = written.members?[field], text != fields[field] else {
                 return Mistake(path, cause)
@@ -91,9 +91,9 @@ struct Settings: Sendable {
             key = nil
             return try Declaration(json, written: written)
         } catch let error as FailoverError {
-            throw mistake(in: error.field, error.message)
+            throw settingError(in: error.field, error.message)
         } catch {
-            throw mistake(in: key, "\(error)")
+            throw settingError(in: key, "\(error)")
         }
     }
 

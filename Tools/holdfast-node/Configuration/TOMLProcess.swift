@@ -52,15 +52,15 @@ enum TOMLProcess {
     private static func runChild(_ request: JSONFields) throws(Failure) -> [String: JSON]? {
         let (ending, bytes): (ChildProcess.Ending?, [UInt8])
         do throws(SystemError) {
-            let output = try File.memory("reply", holding: [])
+            let output = try File.inMemory("reply", holding: [])
             // This link leads to the running program even after an upgrade has replaced its file.
             let child = try ChildProcess(
                 "/proc/self/exe",
                 [argument],
                 environment: ProcessInfo.processInfo.environment.merging(["SWIFT_BACKTRACE": "enable=no"]) { $1 },
-                standardInput: try File.memory("request", holding: request.json.text),
+                standardInput: try File.inMemory("request", holding: request.json.text),
                 standardOutput: output,
-                standardError: try File.memory("errors", holding: [])
+                standardError: try File.inMemory("errors", holding: [])
             )
             ending = try child.wait(atMost: secondsMax * 1_000_000_000)
             bytes = try output.read(atMost: Int(try output.size()), at: 0)

@@ -17,7 +17,7 @@ extension NodeProcess {
     func runReplica(_ endpoints: String, _ options: EtcdOptions, _ retention: RetentionOptions) async throws {
         // The etcd client and the state machine share one of the HTTP server's event loops, so that an append on that
         // loop needs no thread switch.
-        let executor = HandedExecutor { [loop = loops.next()] in loop.execute($0) }
+        let executor = ClosureExecutor { [loop = loops.next()] in loop.execute($0) }
         let configuration = options.configuration(endpoints)
         let log: EtcdLog
         do {
@@ -103,7 +103,9 @@ extension NodeProcess {
     /// The replica itself does not run meanwhile, so it writes nothing to a log that may turn out to be another one.
     private func connect(to cluster: ClusterOnEtcd, _ options: ReplicaOptions) async throws -> [UInt8] {
         let log = cluster.log
-        if let identity = await within(1000, { try? await log.identity().cluster }) { return identity }
+        if let identity = await withTimeout(milliseconds: 1000, { try? await log.identity().cluster }) {
+            return identity
+        }
         try Task.checkCancellation()
         let machine = await FailoverStateMachine.openWithoutLog(at: directory + "/replica", options: storeOptions)
         let reader = machine.map {

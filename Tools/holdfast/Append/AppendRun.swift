@@ -121,7 +121,7 @@ final class AppendRun {
             if command.batch == nil, isDue, !source.isReadable(within: 0) { try await commits.submit() }
             // The producer may be waiting for an acknowledgement, so report a failed commit before more input arrives.
             if idle > 0 { try await commits.finish() }
-            if source.size == nil, idle > 0 || isStream, store.isInTheWay(idleMilliseconds: idle) {
+            if source.size == nil, idle > 0 || isStream, store.shouldYieldLock(idleMilliseconds: idle) {
                 try await commits.finish()
                 await store.yieldLock()
             }

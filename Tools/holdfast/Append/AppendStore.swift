@@ -25,7 +25,7 @@ final class AppendStore {
     }
 
     /// Whether the store should be closed now; `idleMilliseconds` is the time since the last input.
-    func isInTheWay(idleMilliseconds: Int64) -> Bool {
+    func shouldYieldLock(idleMilliseconds: Int64) -> Bool {
         guard access?.isOwn == true else { return false }
         guard idleMilliseconds < Self.holdMilliseconds else { return true }
         let hasHadTurn = idleMilliseconds > 0 || System.elapsedMilliseconds - openedAt >= Self.holdMilliseconds

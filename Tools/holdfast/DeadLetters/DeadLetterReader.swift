@@ -20,7 +20,7 @@ extension StoreReader {
                 guard try body(letter) else { return }
             }
             done += UInt64(page.letters.count)
-            StoreProgress.note(.read, done)
+            StoreProgress.report(.read, done)
             next = page.next
         }
     }

@@ -117,7 +117,7 @@ struct Dump: ParsableCommand, Interruptible {
                     }
                     done += UInt64(entries.count)
                     // A damaged row can span more positions than `range.count` can represent.
-                    StoreProgress.note(.read, done, of: region.through - region.head &+ 1)
+                    StoreProgress.report(.read, done, of: region.through - region.head &+ 1)
                 }
                 return true
             }

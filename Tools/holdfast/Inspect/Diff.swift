@@ -45,9 +45,9 @@ struct Diff: ParsableCommand {
     func run() throws {
         let (here, there) = (try ClosedStore(snapshotOf: first), try ClosedStore(snapshotOf: second))
         defer { withExtendedLifetime((here, there)) {} }
-        try here.checkIsWhole()
-        try there.checkIsWhole()
-        let regions = try StoreDiff.regions(here.reader, there.reader).filter(isWanted)
+        try here.checkIntegrity()
+        try there.checkIntegrity()
+        let regions = try StoreDiff.regions(here.reader, there.reader).filter(isSelected)
         if let region, regions.isEmpty { throw HoldfastError.unknownRegion(region).at(here.reader.path) }
         let (format, printer) = (format.forList, ListPrinter(format.forList))
         let most = summary ? 0 : limit ?? (format == .table ? 20 : .max)
@@ -61,7 +61,7 @@ struct Diff: ParsableCommand {
                 if ranges <= most { try list(fields(region, item)) }
             }
         }
-        for state in try StoreDiff.compareState(here.reader, there.reader) where isWanted(state.region) {
+        for state in try StoreDiff.compareState(here.reader, there.reader) where isSelected(state.region) {
             sums.add(state)
             if !summary, format != .table { try list(fields(state.region, differing: state.names)) }
         }
@@ -78,7 +78,7 @@ struct Diff: ParsableCommand {
         if !sums.isEmpty { throw ExitStatus.other.exitCode }
     }
 
-    private func isWanted(_ name: RegionID?) -> Bool { region == nil || name == region }
+    private func isSelected(_ name: RegionID?) -> Bool { region == nil || name == region }
 
     /// The output row for a range of differing writes (`item`), or else for the parts of the state that `names` lists.
     private func fields(_ region: RegionID?, _ item: StoreDiff.Item? = nil, differing names: [String] = []) -> [Field] {

@@ -32,7 +32,7 @@ struct Digest: ParsableCommand {
             argument.store,
             alternative: ", or compare the output of 'holdfast queues' instead."
         )
-        try store.checkIsWhole()
+        try store.checkIntegrity()
         let digest = try store.reader.withSnapshot { (view) throws(HoldfastError) in try StoreDigest(view) }
         guard let region else {
             let regions = digest.regions.map { Field(text: $0.region.rawValue, $0.digest.text) }

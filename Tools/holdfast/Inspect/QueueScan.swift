@@ -91,7 +91,7 @@ struct QueueScan {
             case .entries(let entries):
                 guard try body(entries, range) else { return false }
                 done += UInt64(entries.count)
-                if reports { StoreProgress.note(.read, done, of: range.upperBound - range.lowerBound + 1) }
+                if reports { StoreProgress.report(.read, done, of: range.upperBound - range.lowerBound + 1) }
             }
             return true
         }

@@ -78,66 +78,66 @@ struct Recover: ParsableCommand, Interruptible {
         try printer.end(empty: "")
         let style = Style()
         let verdict = report.isComplete ? style.green("complete") : style.red("incomplete")
-        func say(if isSo: Bool = true, _ text: String) throws {
-            for line in isSo ? wrapped(text, to: Output.terminalColumns) : [] { try output.line(line) }
+        func printLine(if condition: Bool = true, _ text: String) throws {
+            for line in condition ? wrapped(text, to: Output.terminalColumns) : [] { try output.line(line) }
         }
         let kind = report.backedUp == nil ? "store" : "backup"
-        try say("\(verdict): \(to) is a new \(kind), synced and verified, with the identity \(report.store)")
+        try printLine("\(verdict): \(to) is a new \(kind), synced and verified, with the identity \(report.store)")
         let damaged = report.damagedPairs > 0 ? "; \(report.damagedPairs) rows in them are damaged" : ""
-        try say("\(report.leaves) leaf pages were read\(damaged)")
-        for loss in report.journalLosses { try say("In the journal, \(loss).") }
-        try say(
+        try printLine("\(report.leaves) leaf pages were read\(damaged)")
+        for loss in report.journalLosses { try printLine("In the journal, \(loss).") }
+        try printLine(
             if: !report.journalLosses.isEmpty,
             "The journal has the newest writes. If you recovered a copy, fetch the original's files journal.*, and "
                 + "check the copy again before you use this result."
         )
-        try say(
+        try printLine(
             if: report.missingPairs > 0,
             "Leaf pages with \(counted(report.missingPairs, "row")) could not be read. In addition to the "
                 + "entries listed as lost, write identities, events, dead letters or settings may be missing."
         )
-        try say(
+        try printLine(
             if: report.isMixed,
             "The newest pages could not be identified, so limits, pauses and other settings may be out of date. Check "
                 + "them in the new store."
         )
-        try say(
+        try printLine(
             if: report.isControllerNew,
             "The controller's state could not be read, or was out of date. The new store starts with epoch "
                 + "\(report.epoch), one above the highest known epoch."
         )
-        try say(
+        try printLine(
             if: report.mayBeBackup,
             "The superblock could not be read. If the damaged store was a backup, run 'holdfast restore' on the new "
                 + "one, because it lacks the later writes."
         )
-        try say(if: report.isHistoryCut, "The newest events of the history are missing.")
-        try say(
+        try printLine(if: report.isHistoryCut, "The newest events of the history are missing.")
+        try printLine(
             if: report.isDifferent,
             "No row is known to be missing, but the digest differs from that of the damaged store, probably because of "
                 + "a row that this program does not know. Compare the two stores with 'holdfast dump'."
         )
         for region in report.regions where region.forgotten > 0 {
-            try say(
+            try printLine(
                 "\(region.region): the identities of \(region.forgotten) accepted writes are lost. If these writes are "
                     + "appended again, they are queued twice."
             )
         }
         for region in report.regions where region.isNameUnknown {
-            try say(
+            try printLine(
                 "\(region.region): the region of this queue is unknown. If you know it, recover again into another "
                     + "directory, with --queue \(region.region.rawValue.dropFirst("queue-".count))=REGION."
             )
         }
         let hasLost = report.regions.contains { !$0.lost.isEmpty || $0.unaccounted > 0 }
-        try say(
+        try printLine(
             if: hasLost,
             "The identities of lost entries are still recorded, so appending them again has no effect. Append them "
                 + "under a new incarnation, or bring the region up to date by other means."
         )
         let restore = "restore \(shellQuoted(to)) --to \(Advice.siblingPath(to, "-restored"))"
         let inspect = "\(hasLost ? "lost" : "queues") \(shellQuoted(to))"
-        try say("next: holdfast \(report.backedUp == nil ? inspect : restore)")
+        try printLine("next: holdfast \(report.backedUp == nil ? inspect : restore)")
         try output.flush()
     }
 }

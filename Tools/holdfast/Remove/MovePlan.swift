@@ -178,19 +178,19 @@ struct MovePlan {
         }
         order.finishSource()
         try targetScan.forEach(in: target, EntrySelection(), reports: false) { entry in
-            noteHeld(entry.write, ages.age(of: entry))
+            recordHeldWrite(entry.write, ages.age(of: entry))
             return true
         }
         try there.eachDeadLetter(target.region) { letter in
             // The ages do not cover a write that has arrived since, but the move then warns of another writer.
             guard letter.position < target.end else { return false }
-            noteHeld(letter.write, ages.age(of: letter.entry))
+            recordHeldWrite(letter.write, ages.age(of: letter.entry))
             return true
         }
         held.normalize()
     }
 
-    private mutating func noteHeld(_ write: OutstandingWrite, _ age: WriteAge) {
+    private mutating func recordHeldWrite(_ write: OutstandingWrite, _ age: WriteAge) {
         held.insert(IdentityRange(write.identity))
         order.noteTarget(write, age)
     }

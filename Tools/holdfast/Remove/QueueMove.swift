@@ -159,7 +159,7 @@ final class QueueMove {
         moved.add(try await from.remove(RemovalStep(intent(.move), positions, isSelective: isSelective)))
         duplicates += UInt64(entries.count - added)
         (rest.from, lastProgress) = (last.position + 1, System.elapsedMilliseconds)
-        StoreProgress.note(.remove, moved.count + dropped.count, of: plan.tally.entries)
+        StoreProgress.report(.remove, moved.count + dropped.count, of: plan.tally.entries)
     }
 
     /// Appends to the target, and returns the number of writes that were new to it.

@@ -48,7 +48,7 @@ struct SelectedEntries {
                     try await Array(step.joined()).forEachFittingPart { (positions) async throws(HoldfastError) in
                         let ranges: [ClosedRange<UInt64>] = positions.reduce(into: []) { $0.extend(by: $1) }
                         result.add(try await store.remove(RemovalStep(intent, ranges), ifEpoch: ifEpoch))
-                        StoreProgress.note(.remove, result.count, of: tally.entries)
+                        StoreProgress.report(.remove, result.count, of: tally.entries)
                     }
                 } catch {
                     // The later steps of a drop can free the space that this one needs.

@@ -81,7 +81,7 @@ struct Drain: AsyncParsableCommand {
                 guard !step.entries.isEmpty else { break }
                 try await drainBatch(&step, store: store, printer: printer, output: output, signals: signals)
                 left -= UInt64(step.entries.count)
-                StoreProgress.note(.remove, signals.account.entries, of: min(queue.entries, limit ?? max ?? .max))
+                StoreProgress.report(.remove, signals.account.entries, of: min(queue.entries, limit ?? max ?? .max))
             }
             try printer.end(empty: "The queue is empty.")
         }
@@ -135,7 +135,7 @@ struct Drain: AsyncParsableCommand {
             failure = error
         }
         do {
-            let isOnDisk = try output.waitUntilSafe()
+            let isOnDisk = try output.waitUntilSyncedOrRead()
             guard failure != nil else { return (entries.count, nil) }
             // After a failed write, as on a full disk, the complete lines of a synced JSON lines file still count as
             // safe. An incomplete table or JSON array cannot be used, so none of its entries count.

@@ -42,15 +42,15 @@ extension Replication {
                     throw HoldfastError.unknownRegion(region).at(store)
                 }
                 guard let head = wal.head, noted?.log ?? wal.id == wal.id else {
-                    throw unfit("The log is being reset.")
+                    throw unfitSourceError("The log is being reset.")
                 }
-                if let problem = state.walProblem(of: queue, in: store) { throw unfit(problem.finding) }
+                if let problem = state.walProblem(of: queue, in: store) { throw unfitSourceError(problem.finding) }
                 let difference = state.rowProblem(of: region, in: store)?.finding
                 if let difference, state.comparison.outvoted.contains(region), !allowDifferent {
-                    throw unfit("\(difference) If this database is the right one, add --allow-different.")
+                    throw unfitSourceError("\(difference) If this database is the right one, add --allow-different.")
                 }
                 guard status.state == .healthy || status.state == .recovering else {
-                    throw unfit("It is \(status.state.rawValue), so the store cannot verify its database.")
+                    throw unfitSourceError("It is \(status.state.rawValue), so the store cannot verify its database.")
                 }
                 let (wanted, applied) = (noted?.index ?? head.index, queue.acknowledgedIndex(head: head))
                 noted = (wal.id, wanted)
@@ -62,13 +62,13 @@ extension Replication {
                     ])
                 }
                 guard System.elapsedMilliseconds - start < Int64(clamping: within?.milliseconds ?? 10_000) else {
-                    throw unfit("It has applied index \(applied), and has not reached \(wanted) in time.")
+                    throw unfitSourceError("It has applied index \(applied), and has not reached \(wanted) in time.")
                 }
                 System.sleep(milliseconds: 50)
             }
         }
 
-        private func unfit(_ reason: String) -> Failure {
+        private func unfitSourceError(_ reason: String) -> Failure {
             Failure(
                 .other,
                 code: "unfitSource",

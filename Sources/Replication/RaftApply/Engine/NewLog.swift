@@ -11,7 +11,7 @@ package protocol NewLog: Sendable {
     func existingIdentity() async throws(HoldfastError) -> [UInt8]?
 
     /// Generates a new identity, without creating the log.
-    func drawIdentity() async throws(HoldfastError) -> [UInt8]
+    func generateIdentity() async throws(HoldfastError) -> [UInt8]
 
     /// Creates the log as if it had been trimmed through `index`, so that an empty replica needs a snapshot.
     ///

@@ -54,7 +54,7 @@ extension FailoverStateMachine {
     /// Decodes a row as a leader's open session; returns nil for any other row.
     private static func leaderSession(_ key: [UInt8], _ value: Span<UInt8>) throws(HoldfastError) -> SessionID? {
         try format("A row of 'raft'") { () throws(FormatError) in
-            guard case .session(let bytes) = try RaftRows.subject(key) else { return nil }
+            guard case .session(let bytes) = try RaftRows.decodeKey(key) else { return nil }
             let fields = try Row.open(value, key: key, in: .raft)
             let row = try RaftRows.Session(decoding: fields.span)
             return SessionID.leaderNonces.contains(bytes.low) && row.respondedBelow < .max ? SessionID(bytes) : nil

@@ -58,7 +58,7 @@ public final class RaftPlug: Sendable {
             time: time
         )
         (self.engine, self.replica) = (engine, replica)
-        running = Task(executorPreference: HandedExecutor { thread.async(execute: $0) }) {
+        running = Task(executorPreference: ClosureExecutor { thread.async(execute: $0) }) {
             // Ignore the error here: it is also stored in `stateMachine.failure`, from which later calls throw it.
             try? await replica.run()
         }
@@ -207,7 +207,7 @@ public final class RaftPlug: Sendable {
     /// Runs `body` on a thread of the plug, while the engine's thread waits.
     private func runBlocking(_ body: @escaping @Sendable () async throws(HoldfastError) -> Void) throws(HoldfastError) {
         let (end, failure) = (DispatchSemaphore(value: 0), Lock<HoldfastError?>(nil))
-        Task(executorPreference: HandedExecutor { [files] in files.async(execute: $0) }) {
+        Task(executorPreference: ClosureExecutor { [files] in files.async(execute: $0) }) {
             do throws(HoldfastError) { try await body() } catch { failure.withLock { $0 = error } }
             end.signal()
         }

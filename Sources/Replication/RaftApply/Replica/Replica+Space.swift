@@ -39,7 +39,7 @@ extension Replica {
         let outcome = try await propose()
         if purpose != .append, case .count = outcome {
             let index = stateMachine.applied.index
-            admission.withLock { $0.hold(bytes, until: index) }
+            admission.withLock { $0.reserve(bytes, until: index) }
         }
         return outcome
     }

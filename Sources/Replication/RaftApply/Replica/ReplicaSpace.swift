@@ -105,7 +105,7 @@ struct SpaceAdmission: Sendable {
     }
 
     /// Counts the bytes of a command that was applied at `index` until every member has reported that index.
-    mutating func hold(_ bytes: UInt64, until index: UInt64) { unreported.append((index, bytes)) }
+    mutating func reserve(_ bytes: UInt64, until index: UInt64) { unreported.append((index, bytes)) }
 
     /// Why a command needs space.
     enum Purpose {

@@ -9,7 +9,7 @@ extension RowReader where Self: ~Copyable {
     ) throws(HoldfastError) {
         try scan(.raft) { (key, value) throws(HoldfastError) in
             let (subject, fields) = try format("A row of 'raft'") { () throws(FormatError) in
-                (try RaftRows.subject(key), try Row.open(value, key: key, in: .raft))
+                (try RaftRows.decodeKey(key), try Row.open(value, key: key, in: .raft))
             }
             try body(subject, key, fields)
             return true

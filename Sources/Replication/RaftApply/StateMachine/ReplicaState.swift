@@ -33,7 +33,7 @@ struct ReplicaState: Sendable {
         sessions = try SessionTable(transaction, applied)
         var digests: [UInt64] = []
         try transaction.scan(.raft) { (key, _) throws(HoldfastError) in
-            if case .digest(let index)? = try? RaftRows.subject(key) { digests.append(index) }
+            if case .digest(let index)? = try? RaftRows.decodeKey(key) { digests.append(index) }
             return true
         }
         self.digests = digests

@@ -78,12 +78,12 @@ package struct ReplicaBackend: Backend {
 
     /// Reads the progress of all replicas; returns nil if the log does not respond in time.
     func progress(within milliseconds: Int64) async -> ClusterProgress? {
-        await within(milliseconds) { try? await ClusterProgress(replica, cluster) }
+        await withTimeout(milliseconds: milliseconds) { try? await ClusterProgress(replica, cluster) }
     }
 
     /// The reason why the log is rejecting writes; nil while it accepts them.
     func writeFailure(within milliseconds: Int64) async -> String? {
-        let failure = await within(milliseconds) { () -> String? in
+        let failure = await withTimeout(milliseconds: milliseconds) { () -> String? in
             do throws(HoldfastError) {
                 try await cluster.checkWrites()
                 return ""

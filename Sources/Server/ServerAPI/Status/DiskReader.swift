@@ -15,7 +15,7 @@ final class DiskReader<Value: Sendable>: Sendable {
 
     private let timeoutMilliseconds: Int64
     private let read: @Sendable () async -> Value
-    private let executor: HandedExecutor
+    private let executor: ClosureExecutor
     private let state = Lock(State())
 
     /// Creates a reader whose reads count as work of the backend's store.
@@ -24,7 +24,7 @@ final class DiskReader<Value: Sendable>: Sendable {
         self.read = {
             if let disk = backend.target?.store.disk { await disk.timing { await read() } } else { await read() }
         }
-        executor = HandedExecutor { [queue = DispatchQueue(label: "holdfast.status")] in queue.async(execute: $0) }
+        executor = ClosureExecutor { [queue = DispatchQueue(label: "holdfast.status")] in queue.async(execute: $0) }
     }
 
     /// Returns the current value, or else the previous one; nil if no read has finished yet.
@@ -42,6 +42,6 @@ final class DiskReader<Value: Sendable>: Sendable {
             }
             return value
         }
-        return await within(timeoutMilliseconds) { await task.value } ?? state.withLock { $0.last }
+        return await withTimeout(milliseconds: timeoutMilliseconds) { await task.value } ?? state.withLock { $0.last }
     }
 }

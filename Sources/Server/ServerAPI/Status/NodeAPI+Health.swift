@@ -121,10 +121,12 @@ extension ReplicaBackend {
     /// Asks the log, and then waits half as long for the replica to apply its last index.
     fileprivate func checkLog(within milliseconds: Int64) async -> LogCheck {
         async let writeFailure = writeFailure(within: milliseconds)
-        guard let last = await within(milliseconds, { try? await cluster.lastIndex() }) else {
+        guard let last = await withTimeout(milliseconds: milliseconds, { try? await cluster.lastIndex() }) else {
             return LogCheck(failure: logFailure)
         }
-        if appliedIndex < last { _ = await within(milliseconds / 2) { try? await replica.wait(for: .index(last)) } }
+        if appliedIndex < last {
+            _ = await withTimeout(milliseconds: milliseconds / 2) { try? await replica.wait(for: .index(last)) }
+        }
         return LogCheck(lastIndex: last, failure: await writeFailure.map { "etcd takes no writes: \($0)" })
     }
 }

@@ -115,7 +115,7 @@ struct OpenFilesWatch {
     /// Returns whether the lookup of both paths can be skipped, because the last one was under 10 ms ago and the
     /// directory's ctime has not changed since.
     mutating func isUnchanged() -> Bool {
-        seen = try? directory?.changed()
+        seen = try? directory?.changeTime()
         guard let seen, seen == changed else { return false }
         return System.monotonicNanoseconds - foundNanoseconds < Self.searchNanoseconds
     }

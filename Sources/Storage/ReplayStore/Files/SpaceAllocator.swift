@@ -104,7 +104,7 @@ final class SpaceAllocator {
         let reserveWanted = targetReserveBytes(used: used)
         let isAllocated = reserve >= reserveWanted && used + wanted <= allocatedEnd
         if isAllocated, used + wanted + reserveWanted <= Int64(environment.mapSizeBytes) { return .reserved }
-        return System.holdingBackFileSizeSignal {
+        return System.withFileSizeSignalBlocked {
             reserveSpace(used: used, wanted: wanted, reserveWanted: reserveWanted)
         }
     }
@@ -148,7 +148,7 @@ final class SpaceAllocator {
         let used = used
         let end = used + Self.diskBytes(ofPending: pending) + min(targetReserveBytes(used: used), Self.preallocationMax)
         guard end > allocatedEnd else { return true }
-        return System.holdingBackFileSizeSignal { reserveSpaceForRemoval(upTo: end) }
+        return System.withFileSizeSignalBlocked { reserveSpaceForRemoval(upTo: end) }
     }
 
     private func reserveSpaceForRemoval(upTo end: Int64) -> Bool {
@@ -168,7 +168,7 @@ final class SpaceAllocator {
         guard reserve < before else { return false }
         // A copy-on-write file system also needs the space to overwrite pages, so it is not tied to the file's end.
         guard !FileSystem.copiesOnWrite(at: files.directory) else { return true }
-        _ = System.holdingBackFileSizeSignal { preallocate(to: max(allocatedEnd, used) + before - reserve) }
+        _ = System.withFileSizeSignalBlocked { preallocate(to: max(allocatedEnd, used) + before - reserve) }
         return true
     }
 

@@ -38,7 +38,7 @@ final class TransactionRows {
     ///   removed.
     func hasVerifiedPair(_ key: [UInt8], in table: Table) throws(LMDBError) -> Bool {
         guard let database = databases[table] else { return false }
-        return try lmdb.hasOwnPair(key, in: database)
+        return try lmdb.hasVerifiedPair(key, in: database)
     }
 
     /// Throws if the table's first pair after those with the keys `front` is damaged so that it cannot be deleted.

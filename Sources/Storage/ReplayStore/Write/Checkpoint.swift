@@ -39,7 +39,7 @@ struct Checkpoint: ~Copyable {
         databases: [Table: Database],
         environment: Environment
     ) throws(Failure) -> [Table: Database] {
-        try System.holdingBackFileSizeSignal { () throws(Failure) in
+        try System.withFileSizeSignalBlocked { () throws(Failure) in
             var checkpoint: Checkpoint
             do throws(HoldfastError) {
                 checkpoint = try Checkpoint(environment, databases)

@@ -255,7 +255,7 @@ struct Checker {
         try view.forEachBlock(of: row.number) { (block) throws(HoldfastError) in
             walk.checkBlock(block, decodes: isFull, codec: codec)
             index += 1
-            StoreProgress.note(.check, index, of: UInt64(clamping: count))
+            StoreProgress.report(.check, index, of: UInt64(clamping: count))
             return isFull
         }
         // The quick level reads the first and the last block, which is enough to find positions missing at either end.

@@ -21,7 +21,7 @@ struct LogRows {
     private static let digestsMax = 64
 
     mutating func addRow(_ key: [UInt8], _ fields: [UInt8]) throws(FormatError) {
-        switch try RaftRows.subject(key) {
+        switch try RaftRows.decodeKey(key) {
         case .applied:
             applied = try RaftRows.Applied(decoding: fields.span)
             return

@@ -36,7 +36,7 @@ final class QueueOutline {
                 let positions = max(header.firstPosition, row.headPosition)...header.lastPosition
                 blocks.append(positions)
                 index.add((0..<entries.count).lazy.map(entries.identity), at: positions)
-                StoreProgress.note(
+                StoreProgress.report(
                     .read,
                     positions.upperBound - row.headPosition,
                     of: row.nextPosition - row.headPosition

@@ -114,7 +114,7 @@ package enum StoreDiff {
         // not report them a second time.
         var queued = IdentitySet()
         for (number, positions) in here.blocks.enumerated() {
-            StoreProgress.note(
+            StoreProgress.report(
                 .compare,
                 positions.upperBound - here.row.headPosition,
                 of: here.row.nextPosition - here.row.headPosition

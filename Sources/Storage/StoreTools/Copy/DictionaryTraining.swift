@@ -38,7 +38,7 @@ enum DictionaryTraining {
                     try block.verified().entries(codec)
                 }
                 done += UInt64(held.count)
-                StoreProgress.note(.read, done, of: entries)
+                StoreProgress.report(.read, done, of: entries)
                 for entry in held
                 where entry.position >= row.headPosition && entry.write.rawBytes <= entryBytesMax {
                     part.append(FrameContent.Entry(write: entry.write, enqueuedAt: entry.enqueuedAt))

@@ -76,7 +76,7 @@ struct StoreRewrite {
         var done: UInt64 = 0
         func count() {
             done += 1
-            StoreProgress.note(.copy, done, of: total)
+            StoreProgress.report(.copy, done, of: total)
         }
         shift = try rewriting.shift(of: view)
         let rows = try view.regionRows()
@@ -124,7 +124,7 @@ struct StoreRewrite {
                 FaultPoint.reach(.dictionaryPut)
             }
         }
-        StoreProgress.note(.copy, total, of: total)
+        StoreProgress.report(.copy, total, of: total)
         let superblock = try superblock(of: view)
         var kept = view.retainedChanges()
         kept.requeues = try view.requeueLog()

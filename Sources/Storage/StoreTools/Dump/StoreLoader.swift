@@ -151,7 +151,7 @@ package final class StoreLoader {
         queue.nextPosition = entry.position + 1
         queues[region] = queue
         entries += 1
-        if entries.isMultiple(of: 64) { StoreProgress.note(.load, entries) }
+        if entries.isMultiple(of: 64) { StoreProgress.report(.load, entries) }
     }
 
     /// Sets the digest from which the region's hash chain resumes at `position`, the first one after a gap.

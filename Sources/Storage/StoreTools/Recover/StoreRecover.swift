@@ -233,7 +233,7 @@ private struct Salvage {
                 rows.addPair(pair, page: leaf)
             }
             if pairs > before { leaves += 1 }
-            StoreProgress.note(.salvage, UInt64(index), of: UInt64(numbers.count))
+            StoreProgress.report(.salvage, UInt64(index), of: UInt64(numbers.count))
         }
         try rows.finish(file)
     }

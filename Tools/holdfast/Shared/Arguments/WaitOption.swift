@@ -53,6 +53,6 @@ struct WaitOption: ParsableArguments {
         func wait() -> Result<Void, HoldfastError> {
             Result { () throws(HoldfastError) in try StoreReservation.acquire(store, patience) }
         }
-        try (endsBySignals ? System.endingBySignals(wait) : wait()).get()
+        try (endsBySignals ? System.withImmediateTermination(wait) : wait()).get()
     }
 }

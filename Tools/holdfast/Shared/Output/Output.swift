@@ -94,7 +94,7 @@ final class Output {
     /// Returns when the output is safe: on the disk, or read from a pipe by a process that still exists.
     ///
     /// - Returns: Whether the output is on a disk.
-    func waitUntilSafe() throws -> Bool {
+    func waitUntilSyncedOrRead() throws -> Bool {
         do throws(SystemError) {
             if try file.syncIfSupported() { return true }
         } catch {

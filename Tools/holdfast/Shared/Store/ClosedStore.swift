@@ -59,7 +59,7 @@ struct ClosedStore {
     }
 
     /// Throws `damaged` if a full check finds an error.
-    func checkIsWhole() throws {
+    func checkIntegrity() throws {
         let report = try StoreCheck.run(reader, .full)
         guard let finding = report.findings.first(where: { $0.severity == .error }) else { return }
         throw HoldfastError(

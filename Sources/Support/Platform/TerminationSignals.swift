@@ -23,7 +23,7 @@ extension System {
     /// Makes the usual termination signals work even if this process is PID 1 in a container.
     ///
     /// The exit status is 128 plus the signal's number, as in a shell. Handlers that are installed later take over.
-    package static func obeyEndingSignals() {
+    package static func enableTerminationSignals() {
         guard getpid() == 1 else { return }
         for number in [SIGHUP, SIGINT, SIGQUIT, SIGTERM] where !isIgnored(signal: number) {
             terminate(onSignal: number)
@@ -33,7 +33,7 @@ extension System {
     /// Runs `body`, during which SIGHUP, SIGINT and SIGTERM end the process at once.
     ///
     /// The previous signal actions are restored afterwards.
-    package static func endingBySignals<Result>(_ body: () throws -> Result) rethrows -> Result {
+    package static func withImmediateTermination<Result>(_ body: () throws -> Result) rethrows -> Result {
         let kept = [SIGHUP, SIGINT, SIGTERM].filter { !isIgnored(signal: $0) }.map { number in
             var action = sigaction()
             unsafe sigaction(number, nil, &action)
