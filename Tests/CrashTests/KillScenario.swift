@@ -152,7 +152,7 @@ struct KillTemplate: Sendable {
         for count in Array(repeating: 1, count: 40) + [300, 300, 200] {
             let (event, call) = oracle.nextIssue(count, to: ["eu", "ap"])
             oracle.apply(event)
-            try journal.note([event])
+            try journal.append([event])
             let receipts = try await controller.append(call.writes, to: call.regions)
             for receipt in receipts {
                 let answer = CrashEvent.answered(
@@ -162,7 +162,7 @@ struct KillTemplate: Sendable {
                     duplicates: receipt.duplicates
                 )
                 oracle.apply(answer)
-                try journal.note([answer])
+                try journal.append([answer])
             }
         }
         await controller.close()
@@ -191,7 +191,7 @@ struct KillTemplate: Sendable {
             let kept = Set(try #require(left[region]).entries.map(\.position))
             let lost = try #require(contents[region]).entries.map(\.position).filter { !kept.contains($0) }
             try #require(lost.count > 1, "nothing of region \(region) was damaged")
-            try journal.note([.damaging(region, lost[0]...lost[lost.count - 1])])
+            try journal.append([.damaging(region, lost[0]...lost[lost.count - 1])])
         }
     }
 }

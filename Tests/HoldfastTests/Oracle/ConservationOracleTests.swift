@@ -210,7 +210,7 @@ private struct Planted: Sendable, CustomTestStringConvertible {
     @Test("every step can be read back from its line of text") func lines() {
         let run = CrashEvent.Run(position: 5, sequence: 7, count: 9)
         let identity = WriteIdentity(origin: "us", incarnation: 3, sequence: 4)
-        let (promise, later) = (ControllerPromise(text: "1,us+eu,us/primary"), ControllerPromise(text: "2,us+eu"))
+        let (promise, later) = (ExpectedController(text: "1,us+eu,us/primary"), ExpectedController(text: "2,us+eu"))
         let events: [CrashEvent] = [
             .opened, .closed, .issued(call: 1, regions: ["us", "eu"], sequences: 3..<9),
             .answered(call: 1, region: "us", first: 8, duplicates: [0, 4]),
@@ -232,11 +232,11 @@ private struct Planted: Sendable, CustomTestStringConvertible {
     @Test("a step whose line in the journal was cut off has not happened") func cutOff() throws {
         let directory = try TemporaryDirectory()
         let path = directory.appending("journal")
-        try CrashJournal(path).note([.acknowledged("us", through: 8), .acknowledged("us", through: 123)])
+        try CrashJournal(path).append([.acknowledged("us", through: 8), .acknowledged("us", through: 123)])
         let whole = try Data(contentsOf: URL(fileURLWithPath: path))
         for end in 0..<whole.count {
             try whole.prefix(end).write(to: URL(fileURLWithPath: path))
-            try CrashJournal(path).note([.opened])
+            try CrashJournal(path).append([.opened])
             let events = try CrashJournal.read(path).0
             #expect(events.last == .opened)
             // A number that was cut off must not be read as a shorter one.

@@ -22,73 +22,75 @@ private struct Told: Sendable, CustomTestStringConvertible {
     private static func calls(
         _ controller: RegionFailoverController,
         _ make: () async throws -> [FailoverEvent]
-    ) async throws -> (before: ControllerPromise, after: ControllerPromise, words: [String]) {
-        let before = try await ControllerPromise(controller)
+    ) async throws -> (before: ExpectedController, after: ExpectedController, words: [String]) {
+        let before = try await ExpectedController(controller)
         let events = try await make()
-        return (before, try await ControllerPromise(controller), ControllerPromise.words(events))
+        return (before, try await ExpectedController(controller), ExpectedController.tokens(for: events))
     }
 
     private static func promote(
         _ controller: RegionFailoverController
-    ) async throws -> (before: ControllerPromise, after: ControllerPromise, words: [String]) {
+    ) async throws -> (before: ExpectedController, after: ExpectedController, words: [String]) {
         try await calls(controller) { try await controller.demoteAndPromote(controller.actingPrimary).events }
     }
 
     static let all: [Told] = [
         Told("a call that has returned is there", nil) { controller, journal in
             let (before, after, words) = try await promote(controller)
-            try journal.note([
+            try journal.append([
                 .controlling(before: before, after: after, words: words), .controlled(after, words: words),
             ])
         },
         Told("a call that was under way is there as a whole", nil) { controller, journal in
             let (before, after, words) = try await promote(controller)
-            try journal.note([.controlling(before: before, after: after, words: words)])
+            try journal.append([.controlling(before: before, after: after, words: words)])
         },
         Told("a call that was under way is not there at all", nil) { controller, journal in
-            let now = try await ControllerPromise(controller)
-            let after = ControllerPromise(text: now.text + "x")
-            try journal.note([.controlling(before: now, after: after, words: ["paused/us"])])
+            let now = try await ExpectedController(controller)
+            let after = ExpectedController(text: now.text + "x")
+            try journal.append([.controlling(before: now, after: after, words: ["paused/us"])])
         },
         Told("a call that had returned is not there", "is stored, where it should be") { controller, journal in
-            let now = try await ControllerPromise(controller)
-            let after = ControllerPromise(text: now.text + "x")
-            try journal.note([.controlling(before: now, after: after, words: []), .controlled(after, words: [])])
+            let now = try await ExpectedController(controller)
+            let after = ExpectedController(text: now.text + "x")
+            try journal.append([.controlling(before: now, after: after, words: []), .controlled(after, words: [])])
         },
         Told("an event of a call is not there", "the history has") { controller, journal in
-            let now = try await ControllerPromise(controller)
+            let now = try await ExpectedController(controller)
             let events = ["paused/us"]
-            try journal.note([.controlling(before: now, after: now, words: events), .controlled(now, words: events)])
+            try journal.append([.controlling(before: now, after: now, words: events), .controlled(now, words: events)])
         },
         Told("a call was under way, and its events are not there", "is stored, where it should be") {
             controller,
             journal in
             let (before, after, words) = try await promote(controller)
             let more = words + ["healthy/us"]
-            try journal.note([.controlling(before: before, after: after, words: more)])
+            try journal.append([.controlling(before: before, after: after, words: more)])
         },
         Told("a call was under way, and half of it is there", "is stored, where it should be") { controller, journal in
             let (before, _, words) = try await calls(controller) { try await controller.pause("eu") }
             let (_, after, more) = try await promote(controller)
             try await controller.resume("eu")
-            try journal.note([.controlling(before: before, after: after, words: words + more)])
+            try journal.append([.controlling(before: before, after: after, words: words + more)])
         },
         Told("a limit is set, and nobody asked for it", "is stored, where it should be") { controller, _ in
             try await controller.setLimits(QueueLimits(entriesMax: 77), for: "eu")
         },
         Told("something has changed before a call", "before a call") { controller, journal in
             let (_, after, _) = try await calls(controller) { try await controller.pause("ap") }
-            try journal.note([.controlling(before: after, after: after, words: []), .controlled(after, words: [])])
+            try journal.append([.controlling(before: after, after: after, words: []), .controlled(after, words: [])])
         },
         Told("a call has come to something else", "after a call") { controller, journal in
             let (before, after, words) = try await promote(controller)
-            try journal.note([
+            try journal.append([
                 .controlling(before: before, after: before, words: words), .controlled(after, words: words),
             ])
         },
         Told("a call has brought other events", "the events of a call are") { controller, journal in
             let (before, after, words) = try await promote(controller)
-            try journal.note([.controlling(before: before, after: after, words: []), .controlled(after, words: words)])
+            try journal.append([
+                .controlling(before: before, after: after, words: []), .controlled(after, words: words),
+            ])
         },
     ]
 }

@@ -168,7 +168,7 @@ public struct ConservationOracle: Sendable {
     public mutating func violations(storeAt path: String) throws(HoldfastError) -> [ConservationViolation] {
         let report = try StoreCheck.run(path, level: .full)
         for finding in report.findings where finding.severity == .error && !isExpected(finding) {
-            violations.add(.damaged, finding.region, finding.first) { "\(finding.code): \(finding.message)" }
+            violations.add(.damaged, in: finding.region, at: finding.first) { "\(finding.code): \(finding.message)" }
         }
         return violations(in: try QueueContents.read(storeAt: path))
     }
@@ -185,19 +185,19 @@ public struct ConservationOracle: Sendable {
     public mutating func violations(in contents: [RegionID: QueueContents]) -> [ConservationViolation] {
         for region in accounts.keys.sorted() {
             guard let held = contents[region] else {
-                violations.add(.missing, region, nil) { "the region is not in the store" }
+                violations.add(.missing, in: region, at: nil) { "the region is not in the store" }
                 continue
             }
             accounts[region]?.compare(held, &violations)
         }
         let calls = open.merging(repeated) { $1 }
-        for number in calls.keys.sorted() { if let call = calls[number] { judge(call, in: contents) } }
+        for number in calls.keys.sorted() { if let call = calls[number] { checkAtomicity(of: call, in: contents) } }
         repeated = [:]
         return violations.all
     }
 
     /// Checks that an interrupted append was atomic: either all its writes are in all its regions, or none is in any.
-    private mutating func judge(_ call: OpenCall, in contents: [RegionID: QueueContents]) {
+    private mutating func checkAtomicity(of call: OpenCall, in contents: [RegionID: QueueContents]) {
         var somewhere = call.regions.first { !call.unanswered.contains($0) }
         var nowhere: [RegionID] = []
         for region in call.regions where contents[region] != nil {
@@ -209,7 +209,7 @@ public struct ConservationOracle: Sendable {
         }
         guard let somewhere, let first = call.sequences.first else { return }
         for region in nowhere {
-            violations.add(.missing, region, nil) {
+            violations.add(.missing, in: region, at: nil) {
                 "write \(first) and the rest of its call are in region \(somewhere), but not in this region"
             }
         }
@@ -227,21 +227,26 @@ public struct ConservationOracle: Sendable {
             nextCall = max(nextCall, call + 1)
             nextSequence = max(nextSequence, sequences.upperBound)
             open[call] = OpenCall(regions: regions, sequences: sequences, unanswered: regions)
-            for region in regions { accounts[region]?.issue(sequences) }
+            for region in regions { accounts[region]?.recordIssued(sequences) }
         case .answered(let call, let region, let first, let duplicates):
             guard var answered = open[call] else { return }
-            accounts[region]?.answer(answered.sequences, first, duplicates, &violations)
+            accounts[region]?.recordAppended(
+                answered.sequences,
+                firstPosition: first,
+                duplicates: duplicates,
+                violations: &violations
+            )
             answered.unanswered.removeAll { $0 == region }
             open[call] = answered.unanswered.isEmpty ? nil : answered
             if !duplicates.isEmpty { repeated[call] = answered }
         case .refused(let call):
             guard let refused = open.removeValue(forKey: call) else { return }
-            for region in refused.unanswered { accounts[region]?.refuse(refused.sequences) }
+            for region in refused.unanswered { accounts[region]?.recordRefused(refused.sequences) }
         case .received(let region, let run): accounts[region]?.receive(run, isDrain: false, &violations)
         case .drained(let region, let run): accounts[region]?.receive(run, isDrain: true, &violations)
         case .foreign(let region, let position, let identity, let isDrain):
             accounts[region]?.receive(foreign: identity, at: position, isDrain: isDrain, &violations)
-        case .acknowledged(let region, let through): accounts[region]?.noteAcknowledged(through)
+        case .acknowledged(let region, let through): accounts[region]?.recordAcknowledged(through)
         case .draining(let region, let max): accounts[region]?.drainMax = max
         case .drainEnded(let region): accounts[region]?.drainMax = nil
         case .retrying(let region, let positions): accounts[region]?.mayBeRetried.formUnion(positions)

@@ -66,8 +66,8 @@ struct ConservationViolations: Sendable {
 
     mutating func add(
         _ kind: ConservationViolation.Kind,
-        _ region: RegionID?,
-        _ position: UInt64?,
+        in region: RegionID?,
+        at position: UInt64?,
         _ detail: () -> String
     ) {
         if let position, let last = all.last, last.kind == kind, last.region == region, let range = last.positions,

@@ -21,7 +21,7 @@ enum ControllerCall: Sendable {
     ]
 
     /// Calls the corresponding method of `controller`, and returns the failover events that it caused.
-    func make(on controller: RegionFailoverController) async throws(HoldfastError) -> [FailoverEvent] {
+    func perform(on controller: RegionFailoverController) async throws(HoldfastError) -> [FailoverEvent] {
         switch self {
         case .heartbeat(let region): return try await controller.heartbeat(region)
         case .tick: return try await controller.tick()
@@ -42,11 +42,11 @@ enum ControllerCall: Sendable {
     ///
     /// No other call may run on the controller meanwhile. The prediction comes from `FailoverMachine`, a value that is
     /// independent of the store, so the test detects a store that loses part of the state.
-    func forecast(
-        _ controller: RegionFailoverController
-    ) async throws(HoldfastError) -> (before: ControllerPromise, after: ControllerPromise, words: [String]) {
+    func predict(
+        on controller: RegionFailoverController
+    ) async throws(HoldfastError) -> (before: ExpectedController, after: ExpectedController, words: [String]) {
         let statistics = try await controller.statistics()
-        var settings = ControllerPromise.settings(statistics)
+        var settings = ExpectedController.settings(statistics)
         let pending = [RegionID: QueueSummary](
             uniqueKeysWithValues: statistics.map { queue in
                 let summary = QueueSummary(
@@ -67,10 +67,10 @@ enum ControllerCall: Sendable {
         )
         do throws(FailoverError) {
             var machine = try FailoverMachine(restoring: snapshot)
-            let before = ControllerPromise(machine, settings)
+            let before = ExpectedController(machine, settings)
             do throws(FailoverError) {
-                let events = try change(&machine, &settings, pending, controller.now)
-                return (before, ControllerPromise(machine, settings), ControllerPromise.words(events))
+                let events = try apply(to: &machine, settings: &settings, pending: pending, now: controller.now)
+                return (before, ExpectedController(machine, settings), ExpectedController.tokens(for: events))
             } catch {
                 return (before, before, [])
             }
@@ -79,11 +79,11 @@ enum ControllerCall: Sendable {
         }
     }
 
-    private func change(
-        _ machine: inout FailoverMachine,
-        _ settings: inout [RegionID: ControllerPromise.Settings],
-        _ pending: [RegionID: QueueSummary],
-        _ now: Timestamp
+    private func apply(
+        to machine: inout FailoverMachine,
+        settings: inout [RegionID: ExpectedController.Settings],
+        pending: [RegionID: QueueSummary],
+        now: Timestamp
     ) throws(FailoverError) -> [FailoverEvent] {
         switch self {
         case .heartbeat(let region): return try machine.heartbeat(region, now: now)
@@ -94,8 +94,8 @@ enum ControllerCall: Sendable {
         case .readmit(let region): return try machine.readmit(region, force: true, pending: pending, now: now)
         case .configure(let wanted):
             let events = try machine.configure(wanted, force: true, pending: pending, now: now)
-            var kept: [RegionID: ControllerPromise.Settings] = [:]
-            for region in wanted.regions { kept[region] = settings[region] ?? ControllerPromise.Settings() }
+            var kept: [RegionID: ExpectedController.Settings] = [:]
+            for region in wanted.regions { kept[region] = settings[region] ?? ExpectedController.Settings() }
             settings = kept
             return events
         case .pause(let region):

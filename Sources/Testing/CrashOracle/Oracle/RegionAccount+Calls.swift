@@ -26,11 +26,11 @@ extension RegionAccount {
             let wanted = first &+ (sequence - sequences.lowerBound)
             if let found = start(sequence) {
                 guard found != first else { continue }
-                violations.add(.outOfOrder, region, fates[Int(sequence)].appendedAt) {
+                violations.add(.outOfOrder, in: region, at: fates[Int(sequence)].appendedAt) {
                     "write \(sequence) is here, and the other writes of its call put it at \(wanted)"
                 }
             } else if !isUnknown(wanted) {
-                violations.add(.missing, region, wanted) {
+                violations.add(.missing, in: region, at: wanted) {
                     "write \(sequence) is not here, where the other writes of its call put it"
                 }
             }

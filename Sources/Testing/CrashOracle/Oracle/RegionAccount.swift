@@ -51,7 +51,7 @@ struct RegionAccount: Sendable {
 
     // MARK: Appends
 
-    mutating func issue(_ sequences: Range<UInt64>) {
+    mutating func recordIssued(_ sequences: Range<UInt64>) {
         while UInt64(fates.count) < sequences.upperBound { fates.append(Fate()) }
         for sequence in sequences {
             fates[Int(sequence)].isIssued = true
@@ -60,15 +60,15 @@ struct RegionAccount: Sendable {
     }
 
     /// Records that an append was refused, so its writes must not appear unless an earlier attempt queued them.
-    mutating func refuse(_ sequences: Range<UInt64>) {
+    mutating func recordRefused(_ sequences: Range<UInt64>) {
         for sequence in sequences where fates[Int(sequence)].position == 0 { fates[Int(sequence)].isIssued = false }
     }
 
-    mutating func answer(
+    mutating func recordAppended(
         _ sequences: Range<UInt64>,
-        _ first: UInt64,
-        _ duplicates: [Int],
-        _ violations: inout ConservationViolations
+        firstPosition first: UInt64,
+        duplicates: [Int],
+        violations: inout ConservationViolations
     ) {
         let duplicates = Set(duplicates)
         var position = first
@@ -76,32 +76,36 @@ struct RegionAccount: Sendable {
             if !fates[Int(sequence)].isAcknowledged { tally.acknowledged += 1 }
             fates[Int(sequence)].isAcknowledged = true
             if duplicates.contains(index) { continue }
-            place(sequence, at: position, &violations)
+            recordPosition(of: sequence, at: position, &violations)
             position += 1
         }
         if position > first { highestReceiptPosition = max(highestReceiptPosition, position - 1) }
     }
 
     /// Records the position of a write, and checks that writes and positions correspond one to one.
-    private mutating func place(_ sequence: UInt64, at position: UInt64, _ violations: inout ConservationViolations) {
+    private mutating func recordPosition(
+        of sequence: UInt64,
+        at position: UInt64,
+        _ violations: inout ConservationViolations
+    ) {
         guard position > 0, position < 1 << 32 else {
-            return violations.add(.outOfOrder, region, position) { "there is no such position" }
+            return violations.add(.outOfOrder, in: region, at: position) { "there is no such position" }
         }
         while UInt64(places.count) <= position { places.append(Place()) }
         let known = places[Int(position)].sequence
         if known == sequence { return }
         guard known == 0 else {
-            return violations.add(.outOfOrder, region, position) {
+            return violations.add(.outOfOrder, in: region, at: position) {
                 "write \(sequence) is here, where write \(known) was appended"
             }
         }
         let before = fates[Int(sequence)].position
         if before != 0, !mayBeRetried.contains(before) {
-            violations.add(.doubled, region, position) { "write \(sequence) is already at position \(before)" }
+            violations.add(.doubled, in: region, at: position) { "write \(sequence) is already at position \(before)" }
         }
         let after = fates[Int(sequence)].after
         if position <= after {
-            violations.add(.outOfOrder, region, position) {
+            violations.add(.outOfOrder, in: region, at: position) {
                 "write \(sequence) is here, but was issued after an append up to position \(after) had returned"
             }
         }
@@ -119,11 +123,13 @@ struct RegionAccount: Sendable {
     mutating func receive(_ run: CrashEvent.Run, isDrain: Bool, _ violations: inout ConservationViolations) {
         for offset in 0..<run.count {
             let (position, sequence) = (run.position + offset, run.sequence + offset)
-            arrive(at: position, isDrain: isDrain, &violations)
+            recordArrival(at: position, isDrain: isDrain, &violations)
             if isIssued(sequence) {
-                place(sequence, at: position, &violations)
+                recordPosition(of: sequence, at: position, &violations)
             } else {
-                violations.add(.notIssued, region, position) { "write \(sequence) was not issued for the region" }
+                violations.add(.notIssued, in: region, at: position) {
+                    "write \(sequence) was not issued for the region"
+                }
             }
         }
     }
@@ -135,11 +141,11 @@ struct RegionAccount: Sendable {
         isDrain: Bool,
         _ violations: inout ConservationViolations
     ) {
-        arrive(at: position, isDrain: isDrain, &violations)
-        note(foreign: identity, at: position, "was received", &violations)
+        recordArrival(at: position, isDrain: isDrain, &violations)
+        reportEntry(foreign: identity, at: position, "was received", &violations)
     }
 
-    private func note(
+    private func reportEntry(
         foreign identity: WriteIdentity,
         at position: UInt64,
         _ what: String,
@@ -148,25 +154,30 @@ struct RegionAccount: Sendable {
         let name = "write \(identity.sequence) of \(identity.origin), incarnation \(identity.incarnation)"
         let isOurs = identity.origin == source.origin && identity.incarnation == source.incarnation
         if isOurs, isIssued(identity.sequence) {
-            violations.add(.changed, region, position) { "\(name) \(what) with other bytes than were issued" }
+            violations.add(.changed, in: region, at: position) { "\(name) \(what) with other bytes than were issued" }
         } else {
-            violations.add(.notIssued, region, position) { "\(name) \(what), but was never issued for the region" }
+            violations.add(.notIssued, in: region, at: position) {
+                "\(name) \(what), but was never issued for the region"
+            }
         }
     }
 
-    private mutating func arrive(at position: UInt64, isDrain: Bool, _ violations: inout ConservationViolations) {
+    private mutating func recordArrival(at position: UInt64, isDrain: Bool, _ violations: inout ConservationViolations)
+    {
         guard position > 0, position < 1 << 32 else { return }
         while UInt64(places.count) <= position { places.append(Place()) }
         let wasReceived = places[Int(position)].isReceived
         if position <= acknowledgedThrough {
-            violations.add(.doubled, region, position) { "it was received again, after everything up to it had left" }
+            violations.add(.doubled, in: region, at: position) {
+                "it was received again, after everything up to it had left"
+            }
         } else if wasReceived, position + window <= receivedThrough {
             let last = receivedThrough
-            violations.add(.doubled, region, position) {
+            violations.add(.doubled, in: region, at: position) {
                 "it was received again after position \(last), although at most \(window) can be in flight"
             }
         } else if !wasReceived, position < receivedThrough {
-            violations.add(.outOfOrder, region, position) {
+            violations.add(.outOfOrder, in: region, at: position) {
                 "it was received for the first time after position \(receivedThrough)"
             }
         }
@@ -183,7 +194,7 @@ struct RegionAccount: Sendable {
         receivedThrough = max(receivedThrough, position)
     }
 
-    mutating func noteAcknowledged(_ position: UInt64) { acknowledgedThrough = max(acknowledgedThrough, position) }
+    mutating func recordAcknowledged(_ position: UInt64) { acknowledgedThrough = max(acknowledgedThrough, position) }
 
     // MARK: The store
 
@@ -193,14 +204,14 @@ struct RegionAccount: Sendable {
     mutating func compare(_ held: QueueContents, _ violations: inout ConservationViolations) {
         let queue = held.statistics
         if queue.headPosition <= acknowledgedThrough {
-            violations.add(.doubled, region, queue.headPosition) {
+            violations.add(.doubled, in: region, at: queue.headPosition) {
                 "it is queued, though everything up to position \(acknowledgedThrough) had left"
             }
         }
         while UInt64(places.count) < queue.nextPosition, queue.nextPosition < 1 << 32 { places.append(Place()) }
         compareQueue(held, &violations)
         for letter in held.deadLetters { compare(letter.write, at: letter.position, "is a dead letter", &violations) }
-        let count = departed(held, &violations)
+        let count = countDepartures(held, &violations)
         compareAppends(held, unknown: count.unknown, &violations)
         acknowledgedThrough = max(acknowledgedThrough, queue.headPosition - 1)
         let expected: [(String, UInt64, UInt64)] = [
@@ -212,11 +223,11 @@ struct RegionAccount: Sendable {
             ("retried", count.retried, queue.retried),
         ]
         for (name, wanted, found) in expected where wanted != found {
-            violations.add(.counter, region, nil) { "\(name) is \(found), but should be \(wanted)" }
+            violations.add(.counter, in: region, at: nil) { "\(name) is \(found), but should be \(wanted)" }
         }
         let gone = [queue.acknowledged, queue.drained, queue.dropped, queue.dead, queue.lost]
         if gone.reduce(queue.entries, &+) != queue.accepted {
-            violations.add(.counter, region, nil) {
+            violations.add(.counter, in: region, at: nil) {
                 "accepted \(queue.accepted) is not queued \(queue.entries) + acknowledged \(queue.acknowledged) + drained "
                     + "\(queue.drained) + dropped \(queue.dropped) + dead \(queue.dead) + lost \(queue.lost)"
             }
@@ -234,9 +245,9 @@ struct RegionAccount: Sendable {
         _ violations: inout ConservationViolations
     ) {
         guard isIssued(write.sequence), write == source.write(write.sequence) else {
-            return note(foreign: write.identity, at: position, what, &violations)
+            return reportEntry(foreign: write.identity, at: position, what, &violations)
         }
-        place(write.sequence, at: position, &violations)
+        recordPosition(of: write.sequence, at: position, &violations)
     }
 
     private mutating func compareQueue(_ held: QueueContents, _ violations: inout ConservationViolations) {
@@ -244,14 +255,16 @@ struct RegionAccount: Sendable {
         var next = queue.headPosition
         for entry in held.entries {
             if entry.position < next {
-                violations.add(.outOfOrder, region, entry.position) { "it is queued behind position \(next - 1)" }
+                violations.add(.outOfOrder, in: region, at: entry.position) {
+                    "it is queued behind position \(next - 1)"
+                }
                 continue
             }
-            noteMissing(next..<entry.position, &violations)
+            reportMissing(next..<entry.position, &violations)
             compare(entry.write, at: entry.position, "is queued", &violations)
             next = entry.position + 1
         }
-        if next < queue.nextPosition { noteMissing(next..<queue.nextPosition, &violations) }
+        if next < queue.nextPosition { reportMissing(next..<queue.nextPosition, &violations) }
     }
 
     /// Whether the range overlaps deliberate damage, and that damage covers all its positions that are still queued.
@@ -267,9 +280,11 @@ struct RegionAccount: Sendable {
 
     private func isDamaged(_ position: UInt64) -> Bool { damaged.contains { $0.contains(position) } }
 
-    private func noteMissing(_ positions: Range<UInt64>, _ violations: inout ConservationViolations) {
+    private func reportMissing(_ positions: Range<UInt64>, _ violations: inout ConservationViolations) {
         for position in positions where !isDamaged(position) {
-            violations.add(.missing, region, position) { "it is not in the queue, between the cursor and its end" }
+            violations.add(.missing, in: region, at: position) {
+                "it is not in the queue, between the cursor and its end"
+            }
         }
     }
 
@@ -283,7 +298,8 @@ struct RegionAccount: Sendable {
     }
 
     /// Counts the entries that have left the queue by their reason, and reports those that vanished without a record.
-    private mutating func departed(_ held: QueueContents, _ violations: inout ConservationViolations) -> Departed {
+    private mutating func countDepartures(_ held: QueueContents, _ violations: inout ConservationViolations) -> Departed
+    {
         let queue = held.statistics
         var count = Departed()
         var gone: Set<UInt64> = []
@@ -293,7 +309,7 @@ struct RegionAccount: Sendable {
                 gone.insert(position)
                 if places[Int(position)].sequence == 0 { count.unknown += 1 }
                 if range.isDamage, !isDamaged(position) {
-                    violations.add(.missing, region, position) { "the ledger says that it is \(range.reason)" }
+                    violations.add(.missing, in: region, at: position) { "the ledger says that it is \(range.reason)" }
                 }
             }
         }
@@ -309,7 +325,7 @@ struct RegionAccount: Sendable {
             count.acknowledged += 1
             guard !place.isReceived else { continue }
             let isAcknowledged = place.sequence > 0 && fates[Int(place.sequence)].isAcknowledged
-            violations.add(.missing, region, position) {
+            violations.add(.missing, in: region, at: position) {
                 (isAcknowledged ? "its append had returned, and nobody" : "nobody")
                     + " has received it, nor is it queued, a dead letter, or in the ledger"
             }
@@ -340,7 +356,7 @@ struct RegionAccount: Sendable {
         var homeless = unknown
         for (sequence, fate) in fates.enumerated() where fate.isAcknowledged {
             if fate.position >= held.statistics.nextPosition {
-                violations.add(.missing, region, fate.position) {
+                violations.add(.missing, in: region, at: fate.position) {
                     "its append had returned, and the queue ends at position \(held.statistics.nextPosition - 1)"
                 }
             } else if fate.position == 0 {
@@ -349,7 +365,7 @@ struct RegionAccount: Sendable {
                 if homeless > 0 {
                     homeless -= 1
                 } else {
-                    violations.add(.missing, region, nil) {
+                    violations.add(.missing, in: region, at: nil) {
                         "write \(sequence): its append had returned, and it is nowhere"
                     }
                 }

@@ -30,9 +30,9 @@ package enum CrashEvent: Sendable, Hashable {
     /// A controller call is about to start in the state `before`.
     ///
     /// It must either change nothing, or produce the state `after` and the failover events that are encoded in `words`.
-    case controlling(before: ControllerPromise, after: ControllerPromise, words: [String])
+    case controlling(before: ExpectedController, after: ExpectedController, words: [String])
     /// The controller call has returned, with this resulting state and the failover events encoded in `words`.
-    case controlled(ControllerPromise, words: [String])
+    case controlled(ExpectedController, words: [String])
 
     static func appended(_ call: UInt64, _ receipt: AppendReceipt) -> Self {
         .answered(call: call, region: receipt.region, first: receipt.first, duplicates: receipt.duplicates)
@@ -144,11 +144,11 @@ package enum CrashEvent: Sendable, Hashable {
             self = .foreign(region, position: position, identity, isDrain: words[6] == "true")
         case "controlling":
             guard let events = list(3, { $0 }) else { return nil }
-            let (before, after) = (ControllerPromise(text: words[1]), ControllerPromise(text: words[2]))
+            let (before, after) = (ExpectedController(text: words[1]), ExpectedController(text: words[2]))
             self = .controlling(before: before, after: after, words: events)
         case "controlled":
             guard let events = list(2, { $0 }) else { return nil }
-            self = .controlled(ControllerPromise(text: words[1]), words: events)
+            self = .controlled(ExpectedController(text: words[1]), words: events)
         default:
             guard let region = region(1) else { return nil }
             switch name {

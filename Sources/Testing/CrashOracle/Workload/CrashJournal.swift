@@ -22,7 +22,7 @@ package final class CrashJournal: Sendable {
     }
 
     /// Appends events to the file without a sync, so they survive a crash of the process, but not of the machine.
-    package func note(_ events: [CrashEvent]) throws(HoldfastError) {
+    package func append(_ events: [CrashEvent]) throws(HoldfastError) {
         guard !events.isEmpty else { return }
         let text = events.map { $0.line + " .\n" }.joined()
         try system { () throws(SystemError) in try file.write(Array(text.utf8)) }

@@ -31,7 +31,7 @@ final class CrashReceiver: Sendable {
         // that batch is never refused: it is either received or stays queued.
         guard left.isMultiple(of: 2) else { throw Refused() }
         let received = CrashEvent.deliveries(batch.entries, from: region, source, isDrain: false)
-        try journal.note(received)
+        try journal.append(received)
         events.withLock { $0 += received }
     }
 }

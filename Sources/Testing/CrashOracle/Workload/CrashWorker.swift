@@ -22,12 +22,12 @@ struct CrashWorker {
     var oracle: ConservationOracle
     var random: SplitMix64
 
-    private mutating func note(_ events: [CrashEvent]) throws(HoldfastError) {
-        try journal.note(events)
+    private mutating func record(_ events: [CrashEvent]) throws(HoldfastError) {
+        try journal.append(events)
         for event in events { oracle.apply(event) }
     }
 
-    private mutating func anyRegion() -> RegionID {
+    private mutating func randomRegion() -> RegionID {
         CrashWorkload.regions.randomElement(using: &random) ?? CrashWorkload.regions[0]
     }
 
@@ -46,26 +46,25 @@ struct CrashWorker {
         for call in oracle.unansweredCalls { try await append(call, isFirst: false) }
     }
 
-    mutating func work(_ operation: Operation) async throws {
+    mutating func perform(_ operation: Operation) async throws {
         switch operation {
-        case .append: try await appendSome(to: anyRegion(), [1, 1, 1, 2, 5, 40, 300])
-        case .appendSingles: try await appendSingles(to: anyRegion())
-        case .appendAtOnce: try await appendAtOnce()
-        case .deliver: try await deliver(anyRegion(), batches: Int.random(in: 1...4, using: &random))
-        case .drain: try await drain(anyRegion())
-        case .dropOldest: try await dropOldest(anyRegion())
-        case .expire: try await expire(anyRegion())
-        case .reject: try await reject(anyRegion())
-        case .park: try await park(anyRegion())
-        case .retry: try await retry(anyRegion())
-        case .discard: try await discard(anyRegion())
+        case .append: try await appendSome(to: randomRegion(), [1, 1, 1, 2, 5, 40, 300])
+        case .appendSingles: try await appendSingles(to: randomRegion())
+        case .appendAtOnce: try await appendConcurrently()
+        case .deliver: try await deliver(randomRegion(), batches: Int.random(in: 1...4, using: &random))
+        case .drain: try await drain(randomRegion())
+        case .dropOldest: try await dropOldest(randomRegion())
+        case .expire: try await expire(randomRegion())
+        case .reject: try await reject(randomRegion())
+        case .park: try await park(randomRegion())
+        case .retry: try await retry(randomRegion())
+        case .discard: try await discard(randomRegion())
         case .transition: try await transition()
         case .configure: try await configure()
         }
     }
 
-    /// Delivers all queued entries.
-    mutating func empty() async throws {
+    mutating func deliverAll() async throws {
         for region in CrashWorkload.regions { try await deliver(region, batches: .max, leavesNone: true) }
     }
 
@@ -79,17 +78,17 @@ struct CrashWorker {
 
     private mutating func issue(_ count: Int, to regions: [RegionID]) throws -> ConservationOracle.Call {
         let (event, call) = oracle.nextIssue(count, to: regions)
-        try note([event])
+        try record([event])
         return call
     }
 
     private mutating func append(_ call: ConservationOracle.Call, isFirst: Bool) async throws {
         do throws(HoldfastError) {
             let receipts = try await controller.append(call.writes, to: call.regions)
-            try note(receipts.map { .appended(call.number, $0) })
+            try record(receipts.map { .appended(call.number, $0) })
         } catch {
             guard error.code == .full else { throw error }
-            if isFirst { try note([.refused(call: call.number)]) }
+            if isFirst { try record([.refused(call: call.number)]) }
         }
     }
 
@@ -101,16 +100,16 @@ struct CrashWorker {
     }
 
     /// Makes eight concurrent appends, to exercise group commit.
-    private mutating func appendAtOnce() async throws {
+    private mutating func appendConcurrently() async throws {
         var calls: [ConservationOracle.Call] = []
-        for _ in 0..<8 { calls.append(try issue(Int.random(in: 1...3, using: &random), to: [anyRegion()])) }
+        for _ in 0..<8 { calls.append(try issue(Int.random(in: 1...3, using: &random), to: [randomRegion()])) }
         let (controller, journal) = (controller, journal)
         let events = try await withThrowingTaskGroup(of: [CrashEvent].self) { group in
             for call in calls {
                 group.addTask {
                     let receipts = try await controller.append(call.writes, to: call.regions)
                     let events = receipts.map { CrashEvent.appended(call.number, $0) }
-                    try journal.note(events)
+                    try journal.append(events)
                     return events
                 }
             }
@@ -126,12 +125,12 @@ struct CrashWorker {
             leavesNone ? CrashWorkload.windowEntries : Int.random(in: 1...CrashWorkload.windowEntries, using: &random)
         var left = batches
         for try await batch in controller.batches(for: region, entriesMax: most) {
-            try note(CrashEvent.deliveries(batch.entries, from: region, oracle.source, isDrain: false))
+            try record(CrashEvent.deliveries(batch.entries, from: region, oracle.source, isDrain: false))
             // One time in six, stop without acknowledging the batch, so that its entries stay queued although they were
             // received.
             if !leavesNone, Int.random(in: 0..<6, using: &random) == 0 { return }
             try await batch.acknowledge()
-            try note([.acknowledged(region, through: batch.through)])
+            try record([.acknowledged(region, through: batch.through)])
             left -= 1
             if left == 0 { return }
         }
@@ -140,9 +139,9 @@ struct CrashWorker {
     private mutating func drain(_ region: RegionID) async throws {
         let most = Int.random(in: 1...40, using: &random)
         if try await entries(of: region) == 0 { try await appendSome(to: region, [5]) }
-        try note([.draining(region, max: UInt64(most))])
+        try record([.draining(region, max: UInt64(most))])
         let receipt = try await controller.drain(region, max: most)
-        try note(
+        try record(
             CrashEvent.deliveries(receipt.entries, from: region, oracle.source, isDrain: true) + [.drainEnded(region)]
         )
     }
@@ -199,7 +198,7 @@ struct CrashWorker {
 
     private mutating func retry(_ region: RegionID) async throws {
         let letters = try await letters(of: region)
-        try note([.retrying(region, positions: letters.map(\.position))])
+        try record([.retrying(region, positions: letters.map(\.position))])
         try await controller.retryDeadLetters(region)
     }
 
@@ -212,19 +211,21 @@ struct CrashWorker {
 
     /// Makes a controller call, and journals its predicted result beforehand and its actual result afterwards.
     private mutating func control(_ call: ControllerCall) async throws {
-        let (before, after, words) = try await call.forecast(controller)
-        try note([.controlling(before: before, after: after, words: words)])
+        let (before, after, words) = try await call.predict(on: controller)
+        try record([.controlling(before: before, after: after, words: words)])
         var events: [FailoverEvent] = []
         do throws(HoldfastError) {
-            events = try await call.make(on: controller)
+            events = try await call.perform(on: controller)
         } catch {
             guard ControllerCall.refusals.contains(error.code) else { throw error }
         }
-        try note([.controlled(try await ControllerPromise(controller), words: ControllerPromise.words(events))])
+        try record([
+            .controlled(try await ExpectedController(controller), words: ExpectedController.tokens(for: events))
+        ])
     }
 
     private mutating func transition() async throws {
-        let region = anyRegion()
+        let region = randomRegion()
         switch Int.random(in: 0..<5, using: &random) {
         case 0:
             try await control(.heartbeat(region))

@@ -55,7 +55,7 @@ package struct CrashWorkload: Sendable {
         let journal = try CrashJournal(journal)
         for event in try CrashJournal.read(self.journal).0 { oracle.apply(event) }
         let controller = try await open()
-        try journal.note([.opened])
+        try journal.append([.opened])
         let random = SplitMix64(seed: seed &+ life &* 0x9E6C_63D0_876A_68EE)
         var worker = CrashWorker(controller: controller, journal: journal, oracle: oracle, random: random)
         try await worker.begin()
@@ -68,11 +68,11 @@ package struct CrashWorkload: Sendable {
                 let share = isControl ? CrashWorker.Operation.controlShare : CrashWorker.Operation.share
                 left = share.shuffled(using: &worker.random)
             }
-            try await worker.work(left.removeLast())
+            try await worker.perform(left.removeLast())
         }
-        if empties { try await worker.empty() }
+        if empties { try await worker.deliverAll() }
         await controller.close()
-        try journal.note([.closed])
+        try journal.append([.closed])
     }
 
     /// Opens the store; creates it if there is none, or if its creation was interrupted.

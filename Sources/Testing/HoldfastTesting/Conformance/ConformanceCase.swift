@@ -76,12 +76,12 @@ public struct ConformanceCase: Sendable, CustomStringConvertible {
 }
 
 /// Throws a ``ConformanceFailure`` if a condition is false.
-func demand(_ holds: Bool, _ what: @autoclosure () -> String) throws {
+func require(_ holds: Bool, _ what: @autoclosure () -> String) throws {
     guard holds else { throw ConformanceFailure(what()) }
 }
 
 /// Throws a ``ConformanceFailure`` if two values differ.
-func demand<Value: Equatable>(_ found: Value, is expected: Value, _ what: @autoclosure () -> String) throws {
+func require<Value: Equatable>(_ found: Value, is expected: Value, _ what: @autoclosure () -> String) throws {
     guard found == expected else { throw ConformanceFailure("\(what()): \(found), expected \(expected)") }
 }
 

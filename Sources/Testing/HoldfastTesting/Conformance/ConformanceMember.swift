@@ -62,8 +62,8 @@ enum ConformanceWrites {
         var seen: Set<Int> = []
         let found = entries.compactMap { Int($0.write.keyText) }.filter { seen.insert($0).inserted || !mayRepeat($0) }
         let missing = Set(numbers).subtracting(found)
-        try demand(missing.isEmpty, "\(who) has lost the writes \(missing.sorted())")
-        try demand(found.count, is: numbers.count, "\(who)'s number of writes")
+        try require(missing.isEmpty, "\(who) has lost the writes \(missing.sorted())")
+        try require(found.count, is: numbers.count, "\(who)'s number of writes")
     }
 
     /// Throws unless all members have the same state at the same log index.
@@ -74,7 +74,7 @@ enum ConformanceWrites {
             try await controller.replica.wait(for: .linearizable)
             digests.insert(try await controller.replica.stateMachine.storedDigests()[index] ?? "none")
         }
-        try demand(digests.count == 1 && !digests.contains("none"), "the members' states differ: \(digests.sorted())")
+        try require(digests.count == 1 && !digests.contains("none"), "the members' states differ: \(digests.sorted())")
     }
 }
 

@@ -89,7 +89,7 @@ public final class MemoryEngine: PluggedCluster {
             state.running[member] = Member(callbacks: callbacks, handed: snapshot?.index ?? 0)
             state.elect()
         }
-        handOver()
+        deliverCommitted()
     }
 
     /// Starts a member, and connects it to a plug.
@@ -122,7 +122,7 @@ public final class MemoryEngine: PluggedCluster {
             state.leader += 1
             state.elect()
         }
-        handOver()
+        deliverCommitted()
     }
 
     /// Stops all members.
@@ -152,7 +152,7 @@ public final class MemoryEngine: PluggedCluster {
             }
             return !state.random.happens(faults.unknownButPut)
         }
-        handOver()
+        deliverCommitted()
         if !isKnown { throw NoResponse() }
     }
 
@@ -160,7 +160,7 @@ public final class MemoryEngine: PluggedCluster {
     private struct NoResponse: Error {}
 
     /// Delivers the committed entries to each member on that member's thread.
-    private func handOver() {
+    private func deliverCommitted() {
         for (number, member) in state.withLock({ $0.running }) {
             member.thread.async {
                 while let next = self.state.withLock({ $0.next(for: number) }) {

@@ -95,7 +95,7 @@ final class PluggedMembers: Sendable {
         return copy
     }
 
-    func putBack(_ copy: String, as member: Int) throws {
+    func restoreState(_ copy: String, as member: Int) throws {
         try wipeState(of: member)
         try FileManager.default.moveItem(atPath: copy, toPath: path(member))
     }

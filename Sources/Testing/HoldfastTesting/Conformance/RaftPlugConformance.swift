@@ -26,8 +26,8 @@ public protocol PluggedCluster: Sendable {
 public protocol PluggedApplication: PluggedCluster {
     /// Proposes, through a running member, an entry of the application that queues one put for `region`.
     ///
-    /// Return once the entry is committed. Retry while the engine changes its leader; the suite allows for an entry that
-    /// is committed twice.
+    /// Return once the entry is committed. Retry while the engine changes its leader; the suite allows for an entry
+    /// that is committed twice.
     func put(_ key: String, _ value: String, for region: RegionID, through member: Int) async throws
 }
 
@@ -134,7 +134,7 @@ public struct RaftPlugConformance: Sendable {
                 try await members.append(11...20, through: 0)
                 try await members.check(has: 1...20)
                 try await members.stop(2)
-                try members.putBack(old, as: 2)
+                try members.restoreState(old, as: 2)
                 try await members.start(2)
                 try await members.check(has: 1...20)
             },

@@ -117,7 +117,7 @@ public struct ReplicatedLogConformance: Sendable {
             guard case .entries(let some) = delivery else {
                 throw ConformanceFailure("the log reported trimmed entries: \(delivery)")
             }
-            try demand(!some.isEmpty, "a delivery is empty")
+            try require(!some.isEmpty, "a delivery is empty")
             for entry in some where entry.index > entries.last?.index ?? index { entries.append(entry) }
             if entries.last?.index ?? 0 >= last { break }
         }
@@ -132,16 +132,16 @@ public struct ReplicatedLogConformance: Sendable {
                 let command = (0...255).map { UInt8($0) }
                 let index = try await logs[0].propose(command, as: Self.id(1))
                 let entries = try await entries(logs[0], through: index)
-                try demand(entries.map(\.command), is: [command], "the command")
-                try demand(entries.map(\.index), is: [index], "the index")
+                try require(entries.map(\.command), is: [command], "the command")
+                try require(entries.map(\.index), is: [index], "the index")
             },
             logCase(.entries, "commands that are proposed one after another have rising indices in that order") {
                 logs in
                 let indices = try await propose(1...20, to: logs[0])
-                try demand(indices == indices.sorted() && Set(indices).count == 20, "indices: \(indices)")
+                try require(indices == indices.sorted() && Set(indices).count == 20, "indices: \(indices)")
                 let entries = try await entries(logs[0], through: indices.last ?? 0)
-                try demand(entries.map(\.index), is: indices, "the indices")
-                try demand(entries.map(\.command), is: (1...20).map { Self.bytes("command \($0)") }, "the commands")
+                try require(entries.map(\.index), is: indices, "the indices")
+                try require(entries.map(\.command), is: (1...20).map { Self.bytes("command \($0)") }, "the commands")
             },
             logCase(
                 .entries,
@@ -158,8 +158,8 @@ public struct ReplicatedLogConformance: Sendable {
                     return try await group.reduce(into: []) { $0.append($1) }
                 }
                 let entries = try await entries(logs[0], through: indices.max() ?? 0)
-                try demand(entries.map(\.index), is: indices.sorted(), "the indices")
-                try demand(Set(entries.map(\.command)).count, is: 64, "commands")
+                try require(entries.map(\.index), is: indices.sorted(), "the indices")
+                try require(Set(entries.map(\.command)).count, is: 64, "commands")
             },
             logCase(.retries, "a repeated proposal is delivered at the index that it returns, new or old", logs: 2) {
                 logs in
@@ -168,25 +168,25 @@ public struct ReplicatedLogConformance: Sendable {
                 let last = try await logs[0].propose(Self.bytes("next"), as: Self.id(2))
                 let entries = try await entries(logs[1], through: last)
                 let once = entries.filter { $0.command == Self.bytes("once") }.map(\.index)
-                try demand(once, is: Set([first, again]).sorted(), "the indices")
-                try demand(entries.count, is: once.count + 1, "entries")
+                try require(once, is: Set([first, again]).sorted(), "the indices")
+                try require(entries.count, is: once.count + 1, "entries")
             },
             logCase(.parts, "each part of a command is a separate entry") { logs in
                 var last: UInt64 = 0
                 for part in 0..<3 as Range<UInt32> {
                     last = try await logs[0].propose(Self.bytes("part \(part)"), as: Self.id(1, part: part))
                 }
-                try demand(try await entries(logs[0], through: last).count, is: 3, "entries")
+                try require(try await entries(logs[0], through: last).count, is: 3, "entries")
             },
             logCase(.parts, "a command of 1 MiB is accepted, and a larger one is refused") { logs in
                 let largest = [UInt8](repeating: 7, count: ReplicationLimits.commandBytesMax)
                 let index = try await logs[0].propose(largest, as: Self.id(1))
-                try demand(
+                try require(
                     try await entries(logs[0], through: index).first?.command == largest,
                     "the command has changed"
                 )
                 let code = try await code { _ = try await logs[0].propose(largest + [1], as: Self.id(2)) }
-                try demand(code, is: .tooLarge, "the error")
+                try require(code, is: .tooLarge, "the error")
             },
         ]
     }
@@ -200,8 +200,8 @@ public struct ReplicatedLogConformance: Sendable {
                 let indices = try await propose(1...30, to: logs[0])
                 let last = indices.last ?? 0
                 let late = try await entries(logs[2], through: last)
-                try demand(try await entries(logs[1], through: last), is: late, "the entries")
-                try demand(
+                try require(try await entries(logs[1], through: last), is: late, "the entries")
+                try require(
                     late.prefix(try await early.count).elementsEqual(try await early),
                     "the first entries differ"
                 )
@@ -209,21 +209,21 @@ public struct ReplicatedLogConformance: Sendable {
             logCase(.repetition, "a follower that starts after an index gets only later entries") { logs in
                 let indices = try await propose(1...10, to: logs[0])
                 let entries = try await entries(logs[0], after: indices[5], through: indices[9])
-                try demand(entries.map(\.index), is: Array(indices[6...]), "the indices")
+                try require(entries.map(\.index), is: Array(indices[6...]), "the indices")
             },
             logCase(.entries, "a follower gets commands that are proposed meanwhile", logs: 2) { logs in
                 let first = try await propose(1...2, to: logs[0])
                 async let followed = entries(logs[1], through: (first.last ?? 0) + 10)
                 let more = try await propose(3...20, to: logs[0])
-                try demand(try await followed.map(\.index).starts(with: first + more.prefix(4)), "entries are missing")
+                try require(try await followed.map(\.index).starts(with: first + more.prefix(4)), "entries are missing")
             },
             logCase(.reads, "a barrier is not below any acknowledged entry, and is delivered", logs: 2) { logs in
                 for round in 0..<5 as Range<UInt64> {
                     let index = try await logs[0].propose(Self.bytes("\(round)"), as: Self.id(round + 1))
                     let barrier = try await logs[1].barrier()
-                    try demand(barrier >= index, "the barrier is \(barrier), after \(index) was acknowledged")
+                    try require(barrier >= index, "the barrier is \(barrier), after \(index) was acknowledged")
                     let entries = try await entries(logs[1], through: index)
-                    try demand(
+                    try require(
                         entries.last?.index ?? 0 >= barrier,
                         "no entry was delivered up to the barrier \(barrier)"
                     )
@@ -232,7 +232,7 @@ public struct ReplicatedLogConformance: Sendable {
             logCase(.reads, "a barrier of an empty log returns at once") { logs in
                 let barrier = try await logs[0].barrier()
                 let index = try await logs[0].propose(Self.bytes("first"), as: Self.id(1))
-                try demand(barrier < index, "the barrier was \(barrier), and the first index is \(index)")
+                try require(barrier < index, "the barrier was \(barrier), and the first index is \(index)")
             },
             logCase(
                 .identity,
@@ -242,15 +242,15 @@ public struct ReplicatedLogConformance: Sendable {
                 logs in
                 let index = try await propose(1...3, to: logs[0]).last ?? 0
                 let (first, second) = (try await logs[0].identity(), try await logs[1].identity())
-                try demand(first.cluster, is: second.cluster, "the cluster")
-                try demand(!first.cluster.isEmpty && first.cluster.count <= 64, "the cluster is \(first.cluster)")
-                try demand(min(first.lastIndex, second.lastIndex) >= index, "the last index is below \(index)")
+                try require(first.cluster, is: second.cluster, "the cluster")
+                try require(!first.cluster.isEmpty && first.cluster.count <= 64, "the cluster is \(first.cluster)")
+                try require(min(first.lastIndex, second.lastIndex) >= index, "the last index is below \(index)")
             },
             logCase(.identity, "following from an index far beyond the end fails with logWentBack") {
                 logs in
                 try await propose(1...2, to: logs[0])
                 let code = try await code { for try await _ in logs[0].entries(after: 1 << 40) { break } }
-                try demand(code, is: .logWentBack, "the error")
+                try require(code, is: .logWentBack, "the error")
             },
             logCase(.entries, "a follower stops when its task is cancelled") { logs in
                 let log = logs[0]
@@ -282,7 +282,7 @@ public struct ReplicatedLogConformance: Sendable {
                     guard case .compacted(let through) = delivery else {
                         throw ConformanceFailure("trimmed entries were delivered: \(delivery)")
                     }
-                    try demand(through >= indices[6], "it reported \(through), but \(indices[6]) was trimmed")
+                    try require(through >= indices[6], "it reported \(through), but \(indices[6]) was trimmed")
                     break
                 }
             },
@@ -290,20 +290,24 @@ public struct ReplicatedLogConformance: Sendable {
                 let indices = try await propose(1...10, to: logs[0])
                 try await logs[0].trim(through: indices[6])
                 let entries = try await entries(logs[1], after: indices[6], through: indices[9])
-                try demand(entries.map(\.index), is: Array(indices[7...]), "the indices")
+                try require(entries.map(\.index), is: Array(indices[7...]), "the indices")
             },
             logCase(.trimming, "a trim at or below an earlier one changes nothing") { logs in
                 let indices = try await propose(1...10, to: logs[0])
                 for index in [6, 6, 3] { try await logs[0].trim(through: indices[index]) }
                 let entries = try await entries(logs[0], after: indices[6], through: indices[9])
-                try demand(entries.count, is: 3, "entries")
+                try require(entries.count, is: 3, "entries")
             },
             logCase(.reads, "a barrier does not go back after all entries were trimmed") { logs in
                 let last = try await propose(1...5, to: logs[0]).last ?? 0
                 try await logs[0].trim(through: last)
-                try demand(try await logs[0].barrier() >= last, "the barrier went back")
+                try require(try await logs[0].barrier() >= last, "the barrier went back")
                 let next = try await logs[0].propose(Self.bytes("next"), as: Self.id(9))
-                try demand(try await entries(logs[0], after: last, through: next).map(\.index), is: [next], "the index")
+                try require(
+                    try await entries(logs[0], after: last, through: next).map(\.index),
+                    is: [next],
+                    "the index"
+                )
             },
             logCase(.retries, "a repeated proposal whose entry was trimmed is delivered, possibly at another index") {
                 logs in
@@ -312,7 +316,7 @@ public struct ReplicatedLogConformance: Sendable {
                 try await logs[0].trim(through: last)
                 let again = try await logs[0].propose(Self.bytes("once"), as: Self.id(1))
                 guard again != first else { return }
-                try demand(
+                try require(
                     try await entries(logs[0], after: last, through: again).map(\.index),
                     is: [again],
                     "the index"

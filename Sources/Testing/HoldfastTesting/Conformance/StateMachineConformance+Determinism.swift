@@ -13,9 +13,9 @@ extension StateMachineConformance {
                 log.addRandom(commands, 150, &random)
                 let whole = try await digest(of: log.entries)
                 let batches = (0..<log.entries.count).map { _ in Int.random(in: 1...9, using: &random) }
-                try demand(try await digest(of: log.entries, in: batches), is: whole, "in batches of 1 to 9")
+                try require(try await digest(of: log.entries, in: batches), is: whole, "in batches of 1 to 9")
                 let ones = Array(repeating: 1, count: log.entries.count)
-                try demand(try await digest(of: log.entries, in: ones), is: whole, "one by one")
+                try require(try await digest(of: log.entries, in: ones), is: whole, "one by one")
             }
         }
         return seeds + [
@@ -34,10 +34,10 @@ extension StateMachineConformance {
                     await machine.close()
                     start = end
                 }
-                try demand(found, is: whole, "the digest")
+                try require(found, is: whole, "the digest")
             },
             ConformanceCase(.effects, "outcomes do not depend on the batches") {
-                let entries = mixed(22, count: 120).entries
+                let entries = randomLog(22, count: 120).entries
                 var outcomes: [[ProposalOutcome]] = []
                 for size in [entries.count, 1, 7] {
                     try await withMachine { (machine, _) in
@@ -45,7 +45,7 @@ extension StateMachineConformance {
                         outcomes.append(try await apply(entries, to: machine, in: batches).map(\.outcome))
                     }
                 }
-                try demand(outcomes[1] == outcomes[0] && outcomes[2] == outcomes[0], "outcomes differ")
+                try require(outcomes[1] == outcomes[0] && outcomes[2] == outcomes[0], "outcomes differ")
             },
             ConformanceCase(.effects, "the state depends on the times in the commands") {
                 var log = ConformanceLog(commands)
@@ -56,8 +56,8 @@ extension StateMachineConformance {
                     later.add(commands.step)
                 }
                 let first = try await digest(of: log.entries)
-                try demand(try await digest(of: log.entries), is: first, "the same times")
-                try demand(try await digest(of: later.entries) != first, "the state does not depend on the time")
+                try require(try await digest(of: log.entries), is: first, "the same times")
+                try require(try await digest(of: later.entries) != first, "the state does not depend on the time")
             },
             machineCase(
                 .effects,
@@ -71,10 +71,10 @@ extension StateMachineConformance {
                 let session = log.session
                 let far = try await machine.apply([log.add(commands.step, session, 50)])
                 log.now = right
-                try demand(try await value(of: machine, &log), is: before, "the value")
+                try require(try await value(of: machine, &log), is: before, "the value")
                 let again = try await machine.apply([log.add(commands.step, session, 50)])
-                try demand(try outcome(again) != (try outcome(far)), "the refusal was kept as its outcome")
-                try demand(abs(try await value(of: machine, &log) - before), is: 1, "steps that were executed")
+                try require(try outcome(again) != (try outcome(far)), "the refusal was kept as its outcome")
+                try require(abs(try await value(of: machine, &log) - before), is: 1, "steps that were executed")
             },
             machineCase(.effects, "an earlier time than the last one is replaced by the last one") { machine, log in
                 log.now = log.now.advanced(by: -5_000_000)
@@ -107,7 +107,7 @@ extension StateMachineConformance {
                 let none = try await digest(of: log.entries)
                 for part in parts.dropLast() { log.add(part) }
                 let staged = try await digest(of: log.entries)
-                try demand(staged != none, "the staged parts are not included in the state")
+                try require(staged != none, "the staged parts are not included in the state")
                 try await withMachine(after: log.entries) { (machine, path) in
                     try await restart(&machine, at: path)
                     _ = try executed(try await machine.apply([log.add(parts[3])]))
@@ -121,7 +121,7 @@ extension StateMachineConformance {
             let before = try await value(of: machine, &log)
             let parts = log.parts(command, log.session, 70, count: 4)
             for part in order { try await apply([log.add(parts[part])], to: machine) }
-            try demand(abs(try await value(of: machine, &log) - before), is: executed, "commands that were executed")
+            try require(abs(try await value(of: machine, &log) - before), is: executed, "commands that were executed")
         }
     }
 
@@ -133,7 +133,7 @@ extension StateMachineConformance {
                 let digest = try await machine.digest().digest
                 let entry = log.addDigest()
                 try await apply([entry], to: machine)
-                try demand(try await machine.storedDigests()[entry.index], is: digest, "the stored digest")
+                try require(try await machine.storedDigests()[entry.index], is: digest, "the stored digest")
             },
             ConformanceCase(.digests, "the digest does not depend on the batches") {
                 var log = ConformanceLog(commands)
@@ -149,8 +149,8 @@ extension StateMachineConformance {
                         stored.append(try await machine.storedDigests())
                     }
                 }
-                try demand(stored[0].count, is: 4, "stored digests")
-                try demand(stored[1] == stored[0] && stored[2] == stored[0], "the digests differ")
+                try require(stored[0].count, is: 4, "stored digests")
+                try require(stored[1] == stored[0] && stored[2] == stored[0], "the digests differ")
             },
             ConformanceCase(.digests, "the last \(ReplicationLimits.digestsMax) are kept") {
                 var log = ConformanceLog(commands)
@@ -158,7 +158,7 @@ extension StateMachineConformance {
                 for _ in 0..<(ReplicationLimits.digestsMax + 3) { indices.append(log.addDigest().index) }
                 try await withMachine(after: log.entries) { (machine, _) in
                     let kept = try await machine.storedDigests().keys.sorted()
-                    try demand(kept, is: Array(indices.suffix(ReplicationLimits.digestsMax)), "the indices")
+                    try require(kept, is: Array(indices.suffix(ReplicationLimits.digestsMax)), "the indices")
                 }
             },
         ]

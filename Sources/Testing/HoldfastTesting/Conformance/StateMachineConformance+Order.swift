@@ -11,8 +11,8 @@ extension StateMachineConformance {
                 let log = ConformanceLog(commands, steps: 20)
                 try await withMachine { (machine, _) in
                     let results = try await apply(log.entries, to: machine)
-                    try demand(results.map(\.index), is: log.entries.map(\.index), "results are in order")
-                    try demand(machine.applied.index, is: log.last.index, "the applied index")
+                    try require(results.map(\.index), is: log.entries.map(\.index), "results are in order")
+                    try require(machine.applied.index, is: log.last.index, "the applied index")
                 }
             },
             ConformanceCase(.entries, "a result carries the ID of its proposal") {
@@ -21,13 +21,13 @@ extension StateMachineConformance {
                 try await withMachine { (machine, _) in
                     let results = try await apply(log.entries, to: machine)
                     let id = try CommandEnvelope(decoding: entry.command).id
-                    try demand(results.last?.id, is: id, "the proposal")
+                    try require(results.last?.id, is: id, "the proposal")
                 }
             },
             machineCase(.entries, "an empty batch changes nothing") { machine, log in
                 let before = try await machine.digest().digest
-                try demand(try await machine.apply([]).count, is: 0, "the number of results")
-                try demand(try await machine.digest().digest, is: before, "the digest")
+                try require(try await machine.apply([]).count, is: 0, "the number of results")
+                try require(try await machine.digest().digest, is: before, "the digest")
             },
             ConformanceCase(.entries, "a different command at the last index stops the machine") {
                 try await twoCommands(restarting: false)
@@ -41,11 +41,11 @@ extension StateMachineConformance {
                 let first = try await code { _ = try await machine.apply([bad]) }
                 let entry = log.add(commands.step)
                 let second = try await code { _ = try await machine.apply([entry]) }
-                try demand(
+                try require(
                     first != nil && second == first,
                     "it stopped with \(String(describing: first)), then \(String(describing: second))"
                 )
-                try demand(try await machine.digest().digest, is: digest, "the digest")
+                try require(try await machine.digest().digest, is: digest, "the digest")
             },
         ]
     }
@@ -57,8 +57,8 @@ extension StateMachineConformance {
             if restarting { try await restart(&machine, at: path) }
             let other = LogEntry(index: log.last.index, term: 1, command: log.entries[0].command)
             let code = try await code { _ = try await machine.apply([other]) }
-            try demand(code, is: .logConflict, "the error")
-            try demand(try await machine.digest().digest, is: digest, "the digest")
+            try require(code, is: .logConflict, "the error")
+            try require(try await machine.digest().digest, is: digest, "the digest")
         }
     }
 
@@ -69,14 +69,14 @@ extension StateMachineConformance {
             machineCase(.repetition, "a repeated entry is skipped", steps: 1) { machine, log in
                 let digest = try await machine.digest().digest
                 let again = try await machine.apply([log.last])
-                try demand(try outcome(again), is: .skipped, "the outcome")
-                try demand(try await machine.digest().digest, is: digest, "the digest")
+                try require(try outcome(again), is: .skipped, "the outcome")
+                try require(try await machine.digest().digest, is: digest, "the digest")
             },
             machineCase(.repetition, "a repeated log is skipped", steps: 30) { machine, log in
                 let digest = try await machine.digest().digest
                 let again = try await machine.apply(log.entries)
-                try demand(again.allSatisfy { $0.outcome == .skipped }, "every outcome is skipped")
-                try demand(try await machine.digest().digest, is: digest, "the digest")
+                try require(again.allSatisfy { $0.outcome == .skipped }, "every outcome is skipped")
+                try require(try await machine.digest().digest, is: digest, "the digest")
             },
             ConformanceCase(.repetition, "a batch that begins below the applied index is applied from there on") {
                 let log = ConformanceLog(commands, steps: 10)
@@ -84,8 +84,8 @@ extension StateMachineConformance {
                 let whole = try await digest(of: all)
                 try await withMachine(after: first) { (machine, _) in
                     let results = try await machine.apply(Array(all[4...]))
-                    try demand(results.prefix(3).allSatisfy { $0.outcome == .skipped }, "the first three are skipped")
-                    try demand(try await machine.digest().digest, is: whole, "the digest")
+                    try require(results.prefix(3).allSatisfy { $0.outcome == .skipped }, "the first three are skipped")
+                    try require(try await machine.digest().digest, is: whole, "the digest")
                 }
             },
             ConformanceCase(.repetition, "the applied index survives a restart, and applied entries are skipped") {
@@ -93,15 +93,15 @@ extension StateMachineConformance {
                 try await withMachine(after: log.entries) { (machine, path) in
                     let digest = try await machine.digest().digest
                     try await restart(&machine, at: path)
-                    try demand(machine.applied.index, is: log.last.index, "the applied index")
+                    try require(machine.applied.index, is: log.last.index, "the applied index")
                     let again = try await machine.apply(log.entries)
-                    try demand(again.allSatisfy { $0.outcome == .skipped }, "every outcome is skipped")
-                    try demand(try await machine.digest().digest, is: digest, "the digest")
+                    try require(again.allSatisfy { $0.outcome == .skipped }, "every outcome is skipped")
+                    try require(try await machine.digest().digest, is: digest, "the digest")
                 }
             },
             ConformanceCase(.repetition, "after a crash, the applied index matches the state") {
                 // Copying the directory between two batches captures the files as a process crash would leave them.
-                let entries = mixed(5, count: 40).entries
+                let entries = randomLog(5, count: 40).entries
                 let directory = try TemporaryDirectory()
                 let path = directory.appending("machine")
                 let machine = try await opening(path)
@@ -118,16 +118,16 @@ extension StateMachineConformance {
                     try await apply(entries, to: found)
                     let whole = try await found.digest().digest
                     await found.close()
-                    try demand(position.index, is: applied, "the index of the digest")
-                    try demand(digest, is: digests[applied] ?? "none", "the state at index \(applied)")
-                    try demand(whole, is: try await self.digest(of: entries), "the final state")
+                    try require(position.index, is: applied, "the index of the digest")
+                    try require(digest, is: digests[applied] ?? "none", "the state at index \(applied)")
+                    try require(whole, is: try await self.digest(of: entries), "the final state")
                 }
                 await machine.close()
             },
             ConformanceCase(.repetition, "the term is not part of the state") {
                 let log = ConformanceLog(commands, steps: 1)
                 let other = log.entries.map { LogEntry(index: $0.index, term: $0.term + 7, command: $0.command) }
-                try demand(try await digest(of: other), is: try await digest(of: log.entries), "the digest")
+                try require(try await digest(of: other), is: try await digest(of: log.entries), "the digest")
             },
             ConformanceCase(.repetition, "the term is stored beside the index") {
                 let log = ConformanceLog(commands)
@@ -135,7 +135,7 @@ extension StateMachineConformance {
                 try await withMachine(after: other) { (machine, path) in
                     try await restart(&machine, at: path)
                     let stored = AppliedPosition(index: log.last.index, term: 9)
-                    try demand(machine.applied, is: stored, "the stored position")
+                    try require(machine.applied, is: stored, "the stored position")
                 }
             },
             machineCase(
@@ -144,10 +144,10 @@ extension StateMachineConformance {
             ) {
                 machine,
                 log in
-                try demand(try await machine.sync(), is: log.last.index, "the synced index")
+                try require(try await machine.sync(), is: log.last.index, "the synced index")
                 let entry = log.add(commands.step)
                 _ = try await machine.apply([entry])
-                try demand(try await machine.sync(), is: entry.index, "the synced index")
+                try require(try await machine.sync(), is: entry.index, "the synced index")
             },
         ]
     }

@@ -17,8 +17,8 @@ extension StateMachineConformance {
                 let session = log.session
                 let entries = (0..<3).map { _ in log.add(commands.step, session, 60) }
                 let results = try await machine.apply(entries)
-                try demand(Set(results.map(\.outcome)).count, is: 1, "outcomes")
-                try demand(abs(try await value(of: machine, &log) - before), is: 1, "steps that were executed")
+                try require(Set(results.map(\.outcome)).count, is: 1, "outcomes")
+                try require(abs(try await value(of: machine, &log) - before), is: 1, "steps that were executed")
             },
             machineCase(.retries, "a command is executed even if a later one of its session was executed before") {
                 machine,
@@ -27,7 +27,7 @@ extension StateMachineConformance {
                 let session = log.open()
                 let entries = [log.last] + [4, 2, 3, 1].map { log.add(commands.step, session, UInt64($0)) }
                 try await apply(entries, to: machine)
-                try demand(abs(try await value(of: machine, &log) - before), is: 4, "steps that were executed")
+                try require(abs(try await value(of: machine, &log) - before), is: 4, "steps that were executed")
             },
             machineCase(.retries, "all outcomes of the window are kept") { machine, log in
                 let session = log.open()
@@ -38,7 +38,7 @@ extension StateMachineConformance {
                 }
                 for sequence in (1...20 as ClosedRange<UInt64>).reversed() {
                     let again = try executed(try await machine.apply([log.add(commands.step, session, sequence)]))
-                    try demand(again, is: first[Int(sequence) - 1], "the outcome of command \(sequence)")
+                    try require(again, is: first[Int(sequence) - 1], "the outcome of command \(sequence)")
                 }
             },
             machineCase(.retries, "sessions are independent") { machine, log in
@@ -47,14 +47,14 @@ extension StateMachineConformance {
                 let opened = Array(log.entries.suffix(2))
                 let entries = opened + [first, second].map { log.add(commands.step, $0, 1) }
                 try await apply(entries, to: machine)
-                try demand(abs(try await value(of: machine, &log) - before), is: 2, "steps that were executed")
+                try require(abs(try await value(of: machine, &log) - before), is: 2, "steps that were executed")
             },
             machineCase(.retries, "a command of an unknown session expires without being executed") { machine, log in
                 let before = try await value(of: machine, &log)
                 let nobody = SessionID(index: 1, nonce: 77)
                 let results = try await machine.apply([log.add(commands.step, nobody, 1)])
-                try demand(try outcome(results), is: .sessionExpired, "the outcome")
-                try demand(try await value(of: machine, &log), is: before, "the value")
+                try require(try outcome(results), is: .sessionExpired, "the outcome")
+                try require(try await value(of: machine, &log), is: before, "the value")
             },
             machineCase(.retries, "a repeated proposal to open a session opens another one") { machine, log in
                 let before = try await value(of: machine, &log)
@@ -65,7 +65,7 @@ extension StateMachineConformance {
                 // then forget which of the session's commands it has executed.
                 let again = log.add(try CommandEnvelope(decoding: opened.command))
                 try await apply([again, log.add(commands.step, session, 1)], to: machine)
-                try demand(abs(try await value(of: machine, &log) - before), is: 1, "steps that were executed")
+                try require(abs(try await value(of: machine, &log) - before), is: 1, "steps that were executed")
             },
         ]
     }
@@ -78,8 +78,8 @@ extension StateMachineConformance {
             let before = try await value(of: machine, &log)
             if restarting { try await restart(&machine, at: path) }
             let again = try executed(try await machine.apply([log.add(commands.step, session, 50)]))
-            try demand(again, is: first, "the outcome")
-            try demand(try await value(of: machine, &log), is: before, "the value")
+            try require(again, is: first, "the outcome")
+            try require(try await value(of: machine, &log), is: before, "the value")
         }
     }
 
@@ -94,18 +94,18 @@ extension StateMachineConformance {
                 try await apply([opened] + steps + [log.add(commands.step, session, 6, respondedBelow: 4)], to: machine)
                 let before = try await value(of: machine, &log)
                 let results = try await machine.apply([log.add(commands.step, session, 3)])
-                try demand(try outcome(results), is: .sessionExpired, "the confirmed command's outcome")
+                try require(try outcome(results), is: .sessionExpired, "the confirmed command's outcome")
                 let kept = try await machine.apply([log.add(commands.step, session, 4)])
                 _ = try executed(kept)
-                try demand(try await value(of: machine, &log), is: before, "the value")
+                try require(try await value(of: machine, &log), is: before, "the value")
             },
             machineCase(.retries, "a confirmation of outcomes cannot be withdrawn") { machine, log in
                 let session = log.open()
                 try await apply([log.last, log.add(commands.step, session, 9, respondedBelow: 9)], to: machine)
                 let before = try await value(of: machine, &log)
                 let results = try await machine.apply([log.add(commands.step, session, 8, respondedBelow: 1)])
-                try demand(try outcome(results), is: .sessionExpired, "the outcome")
-                try demand(try await value(of: machine, &log), is: before, "the value")
+                try require(try outcome(results), is: .sessionExpired, "the outcome")
+                try require(try await value(of: machine, &log), is: before, "the value")
             },
             machineCase(
                 .retries,
@@ -118,12 +118,12 @@ extension StateMachineConformance {
                 let before = try await value(of: machine, &log)
                 let above = 1 + ReplicationLimits.sessionWindow
                 let refused = try await machine.apply([log.add(commands.step, session, above)])
-                try demand(try outcome(refused), is: .overloaded, "the outcome above the window")
-                try demand(try await value(of: machine, &log), is: before, "the value")
+                try require(try outcome(refused), is: .overloaded, "the outcome above the window")
+                try require(try await value(of: machine, &log), is: before, "the value")
                 _ = try executed(try await machine.apply([log.add(commands.step, session, above - 1)]))
                 let room = try await machine.apply([log.add(commands.step, session, above, respondedBelow: 2)])
                 _ = try executed(room)
-                try demand(abs(try await value(of: machine, &log) - before), is: 2, "steps that were executed")
+                try require(abs(try await value(of: machine, &log) - before), is: 2, "steps that were executed")
             },
             machineCase(.retries, "above the session limit, the least recently used session expires") {
                 machine,
@@ -145,14 +145,14 @@ extension StateMachineConformance {
                 try await apply(entries, to: machine)
                 let before = try await value(of: machine, &log)
                 let gone = try await machine.apply([log.add(commands.step, first, 1)])
-                try demand(try outcome(gone), is: .sessionExpired, "the outcome of the oldest")
+                try require(try outcome(gone), is: .sessionExpired, "the outcome of the oldest")
                 _ = try executed(try await machine.apply([log.add(commands.step, second, 1)]))
                 // A late copy of the command that opened the session does not open it again.
                 let late = log.add(try CommandEnvelope(decoding: opened.command))
                 try await apply([late], to: machine)
                 let still = try await machine.apply([log.add(commands.step, first, 1)])
-                try demand(try outcome(still), is: .sessionExpired, "the outcome of the oldest, again")
-                try demand(try await value(of: machine, &log), is: before, "the value")
+                try require(try outcome(still), is: .sessionExpired, "the outcome of the oldest, again")
+                try require(try await value(of: machine, &log), is: before, "the value")
             },
         ]
     }
@@ -164,9 +164,9 @@ extension StateMachineConformance {
             machineCase(.refusals, "a refused command does not stop the machine") { machine, log in
                 let before = try await value(of: machine, &log)
                 _ = try executed(try await machine.apply([log.add(commands.refused)]))
-                try demand(try await value(of: machine, &log), is: before, "the value")
+                try require(try await value(of: machine, &log), is: before, "the value")
                 try await apply([log.add(commands.step)], to: machine)
-                try demand(abs(try await value(of: machine, &log) - before), is: 1, "steps that were executed")
+                try require(abs(try await value(of: machine, &log) - before), is: 1, "steps that were executed")
             },
             machineCase(.refusals, "a refusal is stored as the outcome of its command") { machine, log in
                 let session = log.session
@@ -174,7 +174,7 @@ extension StateMachineConformance {
                 // A proposal that reuses a session and sequence number gets the stored outcome, even if its command is
                 // different.
                 let again = try executed(try await machine.apply([log.add(commands.step, session, 50)]))
-                try demand(again, is: first, "the outcome")
+                try require(again, is: first, "the outcome")
             },
             ConformanceCase(.refusals, "an invalid command stops the machine before this entry") {
                 try await stops(at: [1, 2, 3])
@@ -226,11 +226,11 @@ extension StateMachineConformance {
             // the second round, and fails at the bad entry again.
             let found = try await machine.digest()
             await machine.close()
-            try demand(code != nil, "round \(round): the machine did not stop")
-            if let expected { try demand(code, is: expected, "the error") }
-            try demand(found.position.index < bad.index, "round \(round): the index is \(found.position.index)")
+            try require(code != nil, "round \(round): the machine did not stop")
+            if let expected { try require(code, is: expected, "the error") }
+            try require(found.position.index < bad.index, "round \(round): the index is \(found.position.index)")
             if round == 0, found.position.index == before.last?.index {
-                try demand(found.digest, is: whole, "the state before the entry")
+                try require(found.digest, is: whole, "the state before the entry")
             }
         }
     }

@@ -8,15 +8,15 @@ extension StateMachineConformance {
     var snapshots: [ConformanceCase] {
         [
             ConformanceCase(.snapshots, "a snapshot has the state, its index and its term") {
-                let log = mixed(31)
+                let log = randomLog(31)
                 try await withSnapshot(of: log.entries) { (path, manifest) in
                     let digest = try await digest(of: log.entries)
-                    try demand(manifest.digest, is: digest, "the manifest's digest")
-                    try demand(manifest.index, is: log.last.index, "the manifest's index")
+                    try require(manifest.digest, is: digest, "the manifest's digest")
+                    try require(manifest.index, is: log.last.index, "the manifest's index")
                     try await withMachine { (machine, _) in
-                        try demand(try await machine.installSnapshot(from: path, manifest), "it was not installed")
-                        try demand(try await machine.digest().digest, is: digest, "the digest")
-                        try demand(
+                        try require(try await machine.installSnapshot(from: path, manifest), "it was not installed")
+                        try require(try await machine.digest().digest, is: digest, "the digest")
+                        try require(
                             machine.applied,
                             is: AppliedPosition(index: log.last.index, term: 1),
                             "the applied position"
@@ -25,37 +25,37 @@ extension StateMachineConformance {
                 }
             },
             ConformanceCase(.snapshots, "making a snapshot does not change the machine, even after a restart") {
-                let log = mixed(30)
+                let log = randomLog(30)
                 try await withMachine(after: log.entries) { (machine, path) in
                     let digest = try await machine.digest().digest
                     _ = try await machine.writeSnapshot(to: path + ".snapshot")
                     for _ in 0..<2 {
                         let found = try await machine.digest()
-                        try demand(found.digest, is: digest, "the digest")
-                        try demand(found.position.index, is: log.last.index, "the index")
+                        try require(found.digest, is: digest, "the digest")
+                        try require(found.position.index, is: log.last.index, "the index")
                         let again = try await machine.apply([log.last])
-                        try demand(try outcome(again), is: .skipped, "the outcome of what was applied")
+                        try require(try outcome(again), is: .skipped, "the outcome of what was applied")
                         try await restart(&machine, at: path)
                     }
                 }
             },
             ConformanceCase(.snapshots, "a snapshot and the later entries give the same state as the complete log") {
-                var log = mixed(32)
+                var log = randomLog(32)
                 let before = log.entries
                 var random = SplitMix64(seed: 33)
                 log.addRandom(commands, 60, &random)
                 let whole = try await digest(of: log.entries)
                 try await withInstalledSnapshot(of: before) { (machine, _) in
                     try await apply(Array(log.entries[before.count...]), to: machine)
-                    try demand(try await machine.digest().digest, is: whole, "the digest")
+                    try require(try await machine.digest().digest, is: whole, "the digest")
                 }
             },
             ConformanceCase(.snapshots, "entries at or below the snapshot's index are skipped") {
-                let log = mixed(34)
+                let log = randomLog(34)
                 try await withInstalledSnapshot(of: log.entries) { (machine, manifest) in
                     let results = try await machine.apply(log.entries)
-                    try demand(results.allSatisfy { $0.outcome == .skipped }, "every outcome is skipped")
-                    try demand(try await machine.digest().digest, is: manifest.digest, "the digest")
+                    try require(results.allSatisfy { $0.outcome == .skipped }, "every outcome is skipped")
+                    try require(try await machine.digest().digest, is: manifest.digest, "the digest")
                 }
             },
             ConformanceCase(.snapshots, "a snapshot has the sessions and outcomes, so no command is executed again") {
@@ -65,7 +65,7 @@ extension StateMachineConformance {
                 try await withInstalledSnapshot(of: log.entries) { (machine, _) in
                     let before = try await value(of: machine, &log)
                     _ = try executed(try await machine.apply([log.add(commands.step, session, 50)]))
-                    try demand(try await value(of: machine, &log), is: before, "the value")
+                    try require(try await value(of: machine, &log), is: before, "the value")
                 }
             },
             ConformanceCase(.snapshots, "a snapshot has the incomplete commands and the stored digests") {
@@ -74,47 +74,47 @@ extension StateMachineConformance {
                 for part in parts.dropLast() { log.add(part) }
                 let digest = log.addDigest()
                 try await withInstalledSnapshot(of: log.entries) { (machine, _) in
-                    try demand(try await machine.storedDigests()[digest.index] != nil, "the stored digest is gone")
+                    try require(try await machine.storedDigests()[digest.index] != nil, "the stored digest is gone")
                     if let last = parts.last { _ = try executed(try await machine.apply([log.add(last)])) }
                 }
             },
             ConformanceCase(.snapshots, "an installed snapshot survives a restart, and a newer one can replace it") {
-                var log = mixed(35)
+                var log = randomLog(35)
                 let first = log.entries
                 for _ in 0..<10 { log.add(commands.step) }
                 let second = log.entries
                 try await withMachine { (machine, place) in
                     for entries in [first, second] {
                         try await withSnapshot(of: entries) { (path, manifest) in
-                            try demand(try await machine.installSnapshot(from: path, manifest), "it was not installed")
+                            try require(try await machine.installSnapshot(from: path, manifest), "it was not installed")
                             try await restart(&machine, at: place)
                             let found = try await machine.digest()
-                            try demand(found.digest, is: manifest.digest, "the digest")
-                            try demand(found.position.index, is: manifest.index, "the index")
+                            try require(found.digest, is: manifest.digest, "the digest")
+                            try require(found.position.index, is: manifest.index, "the index")
                         }
                     }
                 }
             },
             ConformanceCase(.snapshots, "a snapshot at or below the applied index changes nothing") {
-                var log = mixed(36)
+                var log = randomLog(36)
                 let before = log.entries
                 log.add(commands.step)
                 try await withSnapshot(of: before) { (path, manifest) in
                     for entries in [before, log.entries] {
                         try await withMachine(after: entries) { (machine, _) in
                             let digest = try await machine.digest().digest
-                            try demand(
+                            try require(
                                 try await !machine.installSnapshot(from: path, manifest),
                                 "the snapshot was installed"
                             )
-                            try demand(try await machine.digest().digest, is: digest, "the digest")
+                            try require(try await machine.digest().digest, is: digest, "the digest")
                         }
                     }
                 }
             },
             ConformanceCase(.snapshots, "a snapshot has the state of one index, even if entries are applied meanwhile")
             {
-                var log = mixed(37)
+                var log = randomLog(37)
                 let before = log.entries
                 for _ in 0..<60 { log.add(commands.step) }
                 let more = Array(log.entries[before.count...])
@@ -132,8 +132,8 @@ extension StateMachineConformance {
                     async let written = working.writeSnapshot(to: path + ".snapshot")
                     for entry in more { _ = try await machine.apply([entry]) }
                     let manifest = try await written
-                    try demand(manifest.digest, is: known[manifest.index] ?? "none", "the state at its index")
-                    try demand(machine.applied.index, is: log.last.index, "the applied index")
+                    try require(manifest.digest, is: known[manifest.index] ?? "none", "the state at its index")
+                    try require(machine.applied.index, is: log.last.index, "the applied index")
                 }
             },
         ]
@@ -171,9 +171,9 @@ extension StateMachineConformance {
                 try await withMachine(after: ConformanceLog(commands).entries) { (machine, path) in
                     try Data("mine".utf8).write(to: URL(fileURLWithPath: path + ".snapshot"))
                     let code = try await code { _ = try await machine.writeSnapshot(to: path + ".snapshot") }
-                    try demand(code != nil, "the existing file was overwritten")
+                    try require(code != nil, "the existing file was overwritten")
                     let kept = try Data(contentsOf: URL(fileURLWithPath: path + ".snapshot"))
-                    try demand(kept, is: Data("mine".utf8), "the contents of the existing file")
+                    try require(kept, is: Data("mine".utf8), "the contents of the existing file")
                 }
             },
         ]
@@ -205,7 +205,7 @@ extension StateMachineConformance {
 
     /// Corrupts a snapshot's file or manifest with `change`, and expects a machine to refuse it and to keep working.
     private func refuses(_ change: (_ path: String, _ manifest: inout SnapshotManifest) throws -> Void) async throws {
-        var log = mixed(38)
+        var log = randomLog(38)
         let before = log.entries
         for _ in 0..<5 { log.add(commands.step) }
         let whole = try await digest(of: log.entries)
@@ -216,10 +216,10 @@ extension StateMachineConformance {
             try await withMachine(after: before) { (machine, _) in
                 let digest = try await machine.digest().digest
                 let code = try await code { try await machine.installSnapshot(from: path, changed) }
-                try demand(code != nil, "the snapshot was installed")
-                try demand(try await machine.digest().digest, is: digest, "the digest")
+                try require(code != nil, "the snapshot was installed")
+                try require(try await machine.digest().digest, is: digest, "the digest")
                 try await apply(log.entries, to: machine)
-                try demand(try await machine.digest().digest, is: whole, "the final state")
+                try require(try await machine.digest().digest, is: whole, "the final state")
             }
         }
     }

@@ -70,7 +70,7 @@ public struct StateMachineConformance<Machine: OnDiskStateMachine, Commands: Con
     }
 
     /// A log with `count` random commands of every kind.
-    func mixed(_ seed: UInt64, count: Int = 80) -> ConformanceLog {
+    func randomLog(_ seed: UInt64, count: Int = 80) -> ConformanceLog {
         var random = SplitMix64(seed: seed)
         var log = ConformanceLog(commands)
         log.addRandom(commands, count, &random)

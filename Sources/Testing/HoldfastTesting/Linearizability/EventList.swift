@@ -57,7 +57,7 @@ struct EventList {
     }
 
     /// Links an operation's events back into the list; it must be the operation that was removed most recently.
-    mutating func putBack(_ operation: Int) {
+    mutating func unlift(_ operation: Int) {
         let call = Self.call(of: operation)
         if returns[operation] { link(call + 1) }
         link(call)

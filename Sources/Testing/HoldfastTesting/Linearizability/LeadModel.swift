@@ -169,13 +169,13 @@ extension LeadModel.Call: CustomStringConvertible {
     /// The call as text.
     public var description: String {
         switch self {
-        case .promote(let failed, let epoch): "promote away from \(failed), \(Self.words(epoch))"
-        case .switchover(let target, let epoch): "switch over to \(target), \(Self.words(epoch))"
+        case .promote(let failed, let epoch): "promote away from \(failed), \(Self.describeEpoch(epoch))"
+        case .switchover(let target, let epoch): "switch over to \(target), \(Self.describeEpoch(epoch))"
         case .read: "read the primary"
         }
     }
 
-    private static func words(_ epoch: UInt64?) -> String { epoch.map { "if epoch \($0)" } ?? "in any epoch" }
+    private static func describeEpoch(_ epoch: UInt64?) -> String { epoch.map { "if epoch \($0)" } ?? "in any epoch" }
 }
 
 extension LeadModel.Outcome: CustomStringConvertible {

@@ -165,7 +165,7 @@ struct LinearizabilitySearch<Model: SequentialModel> {
             case (.impossible, nil), (.deadEnd, _):
                 // Backtrack, because this is a dead end or the scan has reached the first return in the event list. An
                 // operation that was invoked after that return cannot come next.
-                guard let undone = goBack() else { return .none(isCut: isCut) }
+                guard let undone = backtrack() else { return .none(isCut: isCut) }
                 phase = isOptional(undone) ? .optional : .required
                 place = list.after(EventList.call(of: undone))
             }
@@ -187,11 +187,11 @@ struct LinearizabilitySearch<Model: SequentialModel> {
     ///
     /// A configuration is a set of linearized operations together with the resulting state of the model.
     private mutating func linearize(_ operation: Int, _ phase: Phase, isLimited: Bool) -> Step {
-        guard let after = ask(state, operation) else { return .impossible }
+        guard let after = stepModel(state, operation) else { return .impossible }
         let isKept = after == state
         if phase == .settling, !isKept { return .later }
         if phase == .optional, isKept { return .impossible }
-        if isIdle(operation, after, isLimited: isLimited) { return isKept ? .deadEnd : .impossible }
+        if isRedundant(operation, after, isLimited: isLimited) { return isKept ? .deadEnd : .impossible }
         linearized.insert(places[operation])
         let runAfter = phase == .optional && isLimited ? run + 1 : 0
         let configuration = Configuration(linearized: linearized.key, state: after)
@@ -216,15 +216,15 @@ struct LinearizabilitySearch<Model: SequentialModel> {
     /// same state, because that order has already been tried. The ``seen`` cache detects the second case too, but not
     /// in a round that limits consecutive operations of unknown outcome, because the two orders then end with different
     /// values of `run`.
-    private mutating func isIdle(_ operation: Int, _ after: Model.State, isLimited: Bool) -> Bool {
+    private mutating func isRedundant(_ operation: Int, _ after: Model.State, isLimited: Bool) -> Bool {
         guard let last = stack.last, isOptional(last.operation), isOptional(operation) || isLimited else {
             return false
         }
-        guard let without = ask(last.state, operation) else { return false }
-        return isOptional(operation) ? without == after : ask(without, last.operation) == after
+        guard let without = stepModel(last.state, operation) else { return false }
+        return isOptional(operation) ? without == after : stepModel(without, last.operation) == after
     }
 
-    private mutating func ask(_ state: Model.State, _ operation: Int) -> Model.State? {
+    private mutating func stepModel(_ state: Model.State, _ operation: Int) -> Model.State? {
         steps += 1
         return model.step(state, operations[operation].call, operations[operation].outcome)
     }
@@ -232,12 +232,12 @@ struct LinearizabilitySearch<Model: SequentialModel> {
     /// Backtracks to the most recent operation that has alternatives, and removes it from the order.
     ///
     /// - Returns: That operation; nil if there is none, and the order is empty.
-    private mutating func goBack() -> Int? {
+    private mutating func backtrack() -> Int? {
         noteBest()
         while let frame = stack.popLast() {
             shared = min(shared, stack.count)
             linearized.remove(places[frame.operation])
-            list.putBack(frame.operation)
+            list.unlift(frame.operation)
             state = frame.state
             run = frame.run
             if !isOptional(frame.operation) { required += 1 }

@@ -111,11 +111,11 @@ public struct QueueModel: SequentialModel {
     }
 
     private func acknowledge(_ position: UInt64, _ state: State, _ outcome: Outcome?) -> State? {
-        guard position < state.next else { return answers(outcome, .outOfRange(last: state.next - 1)) ? state : nil }
+        guard position < state.next else { return matches(outcome, .outOfRange(last: state.next - 1)) ? state : nil }
         var after = state
         after.head = max(state.head, position + 1)
         let expected = Outcome.acknowledged(after.head - state.head, remaining: after.entries)
-        return answers(outcome, expected) ? after : nil
+        return matches(outcome, expected) ? after : nil
     }
 
     private func drain(_ most: UInt64, _ state: State, _ outcome: Outcome?) -> State? {
@@ -131,10 +131,10 @@ public struct QueueModel: SequentialModel {
 
     private func read(_ state: State, _ outcome: Outcome?) -> State? {
         let expected = Outcome.statistics(head: state.head, next: state.next, entries: state.entries)
-        return answers(outcome, expected) ? state : nil
+        return matches(outcome, expected) ? state : nil
     }
 
-    private func answers(_ outcome: Outcome?, _ expected: Outcome) -> Bool { outcome == nil || outcome == expected }
+    private func matches(_ outcome: Outcome?, _ expected: Outcome) -> Bool { outcome == nil || outcome == expected }
 
     /// Describes a state by its head position, its next position and its number of entries.
     public func describe(_ state: State) -> String {
@@ -182,14 +182,14 @@ extension QueueModel.Call: CustomStringConvertible {
     /// The call as text, with a long list of writes abbreviated to the first and the last.
     public var description: String {
         switch self {
-        case .append(let identities, let region): "append \(words(identities)) to \(region)"
+        case .append(let identities, let region): "append \(format(identities)) to \(region)"
         case .acknowledge(let region, let position): "acknowledge \(region) through \(position)"
         case .drain(let region, let most): "drain \(region), at most \(most)"
         case .read(let region): "read \(region)"
         }
     }
 
-    private func words(_ identities: [WriteIdentity]) -> String {
+    private func format(_ identities: [WriteIdentity]) -> String {
         shortened(identities.map { "\($0.origin)/\($0.incarnation)/\($0.sequence)" }, "writes")
     }
 }
@@ -201,13 +201,13 @@ extension QueueModel.Outcome: CustomStringConvertible {
         case .appended(let first, let accepted, let duplicates):
             "\(accepted) from position \(first), duplicates \(duplicates)"
         case .acknowledged(let count, let remaining): "\(count) acknowledged, \(remaining) remain"
-        case .drained(let entries, let remaining): "\(Self.words(entries)) drained, \(remaining) remain"
+        case .drained(let entries, let remaining): "\(Self.format(entries)) drained, \(remaining) remain"
         case .statistics(let head, let next, let entries): "head \(head), next \(next), \(entries) entries"
         case .outOfRange(let last): "positionOutOfRange, the last is \(last)"
         }
     }
 
-    private static func words(_ entries: [QueueModel.Entry]) -> String {
+    private static func format(_ entries: [QueueModel.Entry]) -> String {
         let names = entries.map {
             "\($0.position)=\($0.identity.origin)/\($0.identity.incarnation)/\($0.identity.sequence)"
         }

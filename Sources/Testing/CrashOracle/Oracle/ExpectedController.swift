@@ -5,7 +5,7 @@ private import ReplayStore
 /// A comparable summary of a controller's state, without the entries of its queues.
 ///
 /// The epoch, regions, roles, states, limits and pauses are encoded in one string, which is only tested for equality.
-package struct ControllerPromise: Sendable, Hashable {
+package struct ExpectedController: Sendable, Hashable {
     /// The limits of a queue, and whether its replay is paused.
     struct Settings: Sendable, Hashable {
         var limits = QueueLimits.unlimited
@@ -63,7 +63,7 @@ package struct ControllerPromise: Sendable, Hashable {
     ///
     /// It omits `replayed` and `resyncNeeded`, which result from a queue becoming empty or dropping entries, and so
     /// cannot be predicted from a controller call.
-    package static func words(_ events: [FailoverEvent]) -> [String] {
+    package static func tokens(for events: [FailoverEvent]) -> [String] {
         events.compactMap { event in
             let more: [String]
             switch event.kind {
@@ -83,7 +83,7 @@ package struct ControllerPromise: Sendable, Hashable {
 
 /// The controller's state and event history, as read from a store on disk.
 struct StoredController: Sendable {
-    var promise: ControllerPromise
+    var promise: ExpectedController
     /// The encoded events that the history still retains.
     var words: [String]
     /// Whether the history still begins with event number 1, which means that no event has been evicted.
@@ -100,13 +100,13 @@ extension StoredController {
             let machine = try MachineRows.load(rows.map(\.0), rows: try view.machineRows())
             let history = try view.history()
             return StoredController(
-                promise: ControllerPromise(
+                promise: ExpectedController(
                     epoch: machine.epoch,
                     configuration: machine.configuration,
                     statuses: machine.regions,
-                    queues: ControllerPromise.settings(rows.map { QueueStatistics($0.0, $0.1) })
+                    queues: ExpectedController.settings(rows.map { QueueStatistics($0.0, $0.1) })
                 ),
-                words: ControllerPromise.words(history.map(\.event)),
+                words: ExpectedController.tokens(for: history.map(\.event)),
                 isWhole: history.first.map { $0.number == 1 } ?? true,
                 isFull: history.count == machine.configuration.historyCapacity
             )
@@ -114,7 +114,7 @@ extension StoredController {
     }
 
     /// Whether the stored history equals the expected events `all`, or is full and equals the newest of them.
-    func has(_ all: [String]) -> Bool {
+    func historyMatches(_ all: [String]) -> Bool {
         isWhole ? words == all : isFull && words.count <= all.count && words[...] == all.suffix(words.count)
     }
 }
@@ -123,11 +123,11 @@ extension StoredController {
 struct ControllerAccount: Sendable {
     /// The predicted result of a controller call that has started, and may or may not have taken effect.
     private struct Call: Sendable {
-        var after: ControllerPromise
+        var after: ExpectedController
         var words: [String]
     }
 
-    private var known: ControllerPromise?
+    private var known: ExpectedController?
     private var words: [String] = []
     private var underway: Call?
     private(set) var violations = ConservationViolations()
@@ -148,7 +148,7 @@ struct ControllerAccount: Sendable {
         case .controlled(let now, let words):
             guard let call = underway else { return }
             expect(call.after, now, "after a call")
-            if call.words != words { note("the events of a call are \(words), and should be \(call.words)") }
+            if call.words != words { addViolation("the events of a call are \(words), and should be \(call.words)") }
             end(Call(after: now, words: words))
         default: break
         }
@@ -160,11 +160,11 @@ struct ControllerAccount: Sendable {
         underway = nil
     }
 
-    private mutating func expect(_ wanted: ControllerPromise, _ found: ControllerPromise, _ when: String) {
-        if wanted != found { note("\(found.text) \(when), where it should be \(wanted.text)") }
+    private mutating func expect(_ wanted: ExpectedController, _ found: ExpectedController, _ when: String) {
+        if wanted != found { addViolation("\(found.text) \(when), where it should be \(wanted.text)") }
     }
 
-    private mutating func note(_ detail: String) { violations.add(.controller, nil, nil) { detail } }
+    private mutating func addViolation(_ detail: String) { violations.add(.controller, in: nil, at: nil) { detail } }
 
     /// Compares the stored state with the expected one, and determines whether an interrupted call took effect.
     mutating func compare(_ found: StoredController) {
@@ -174,7 +174,7 @@ struct ControllerAccount: Sendable {
             return
         }
         if let call = underway, call.after != known || !call.words.isEmpty {
-            if found.promise == call.after, found.has(words + call.words) {
+            if found.promise == call.after, found.historyMatches(words + call.words) {
                 interrupted.new += 1
                 words += call.words
                 return
@@ -183,10 +183,12 @@ struct ControllerAccount: Sendable {
         }
         let pending = underway.map { ", or \($0.after.text) with \($0.words)" } ?? ""
         if found.promise != known {
-            note("\(found.promise.text) is stored, where it should be \(known.text)\(pending)")
+            addViolation("\(found.promise.text) is stored, where it should be \(known.text)\(pending)")
         }
-        if !found.has(words) {
-            note("the history has \(found.words.suffix(8)), where it should end with \(words.suffix(8))\(pending)")
+        if !found.historyMatches(words) {
+            addViolation(
+                "the history has \(found.words.suffix(8)), where it should end with \(words.suffix(8))\(pending)"
+            )
             words = found.words
         }
     }
