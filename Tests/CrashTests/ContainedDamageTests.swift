@@ -123,15 +123,15 @@ import Testing
             #expect(logged.map(\.metadata) == expected, "seed \(seed)")
         }
         await controller.close()
-        try told(path, damaged, numbers, seed)
+        try checkReports(at: path, damaged: damaged, numbers: numbers, seed: seed)
     }
 
     /// Checks what the subcommands report after all entries were delivered.
-    private func told(
-        _ path: String,
-        _ damaged: [UInt32: [Harm]],
-        _ numbers: [RegionID: UInt32],
-        _ seed: UInt64
+    private func checkReports(
+        at path: String,
+        damaged: [UInt32: [Harm]],
+        numbers: [RegionID: UInt32],
+        seed: UInt64
     ) throws {
         let metrics = try Tool.run(["info", path, "--format", "prometheus"]).lines
         for (region, number) in numbers {

@@ -44,21 +44,22 @@ extension Disk {
         let moments = files.flatMap { $0.pending.map(\.event) } + directories.values.flatMap { $0.pending.map(\.event) }
         let moment = moments.sorted().randomElement(using: &random) ?? 0
         var image = DiskImage()
-        add(root, remainder, moment, torn, to: &image, &random)
+        add(root, remainder: remainder, moment: moment, torn: torn, to: &image, using: &random)
         return image
     }
 
     private func add(
         _ path: String,
-        _ remainder: Remainder,
-        _ moment: Int,
-        _ torn: Int?,
+        remainder: Remainder,
+        moment: Int,
+        torn: Int?,
         to image: inout DiskImage,
-        _ random: inout SplitMix64
+        using random: inout SplitMix64
     ) {
         guard let directory = directories[path] else { return }
         var names = directory.names
-        for pending in Self.prefix(directory.pending, by: \.event, remainder, moment, &random) {
+        for pending in Self.prefix(directory.pending, by: \.event, remainder: remainder, moment: moment, using: &random)
+        {
             Self.apply(pending.change, &names)
         }
         for (name, node) in names.sorted(by: { $0.key < $1.key }) {
@@ -66,14 +67,14 @@ extension Disk {
             switch node {
             case .directory:
                 image.directories.append(String(child.dropFirst(root.count)))
-                add(child, remainder, moment, torn, to: &image, &random)
+                add(child, remainder: remainder, moment: moment, torn: torn, to: &image, using: &random)
             case .file(let number):
                 image.files[String(child.dropFirst(root.count))] = bytes(
-                    files[number],
-                    remainder,
-                    moment,
-                    torn,
-                    &random
+                    of: files[number],
+                    remainder: remainder,
+                    moment: moment,
+                    torn: torn,
+                    using: &random
                 )
             }
         }
@@ -83,9 +84,9 @@ extension Disk {
     private static func prefix<Element>(
         _ all: [Element],
         by event: (Element) -> Int,
-        _ remainder: Remainder,
-        _ moment: Int,
-        _ random: inout SplitMix64
+        remainder: Remainder,
+        moment: Int,
+        using random: inout SplitMix64
     ) -> ArraySlice<Element> {
         switch remainder {
         case .none: []
@@ -96,11 +97,11 @@ extension Disk {
     }
 
     private func bytes(
-        _ file: File,
-        _ remainder: Remainder,
-        _ moment: Int,
-        _ torn: Int?,
-        _ random: inout SplitMix64
+        of file: File,
+        remainder: Remainder,
+        moment: Int,
+        torn: Int?,
+        using random: inout SplitMix64
     ) -> [UInt8] {
         var bytes = file.bytes
         // The sizes that the file has had, in order.
@@ -119,7 +120,7 @@ extension Disk {
                 size = max(size, end)
             }
         }
-        let happened = Self.prefix(sizes, by: \.event, remainder, moment, &random)
+        let happened = Self.prefix(sizes, by: \.event, remainder: remainder, moment: moment, using: &random)
         var final = happened.last?.size ?? bytes.count
         let cuts = Set(happened.filter(\.isCut).map(\.event))
         for pending in file.pending {
@@ -129,11 +130,21 @@ extension Disk {
             case .write(let offset, let written):
                 if pending.isCertain { final = max(final, offset + written.count) }
                 if pending.event == torn {
-                    Self.tear(offset, written, into: &bytes, 8, &random) { Bool.random(using: &$0) }
+                    Self.tear(at: offset, written: written, into: &bytes, unit: 8, using: &random) {
+                        Bool.random(using: &$0)
+                    }
                 } else if pending.isCertain {
                     Self.apply(pending.change, &bytes)
                 } else {
-                    add(pending.event, offset, written, remainder, moment, to: &bytes, &random)
+                    add(
+                        event: pending.event,
+                        offset: offset,
+                        written: written,
+                        remainder: remainder,
+                        moment: moment,
+                        to: &bytes,
+                        using: &random
+                    )
                 }
             }
         }
@@ -142,13 +153,13 @@ extension Disk {
     }
 
     private func add(
-        _ event: Int,
-        _ offset: Int,
-        _ written: ArraySlice<UInt8>,
-        _ remainder: Remainder,
-        _ moment: Int,
+        event: Int,
+        offset: Int,
+        written: ArraySlice<UInt8>,
+        remainder: Remainder,
+        moment: Int,
         to bytes: inout [UInt8],
-        _ random: inout SplitMix64
+        using random: inout SplitMix64
     ) {
         let isWhole: Bool
         switch remainder {
@@ -156,7 +167,9 @@ extension Disk {
         case .all: isWhole = true
         case .writes: isWhole = Bool.random(using: &random)
         case .sectors:
-            return Self.tear(offset, written, into: &bytes, Self.sector, &random) { Bool.random(using: &$0) }
+            return Self.tear(at: offset, written: written, into: &bytes, unit: Self.sector, using: &random) {
+                Bool.random(using: &$0)
+            }
         case .allButOne: isWhole = event != moment
         case .one: isWhole = event == moment
         case .before:
@@ -164,19 +177,21 @@ extension Disk {
                 isWhole = event < moment
                 break
             }
-            return Self.tear(offset, written, into: &bytes, Self.sector, &random) { Bool.random(using: &$0) }
+            return Self.tear(at: offset, written: written, into: &bytes, unit: Self.sector, using: &random) {
+                Bool.random(using: &$0)
+            }
         }
         if isWhole { Self.apply(.write(offset: offset, written), &bytes) }
     }
 
     /// Splits a write at multiples of `unit` bytes, and writes some of the pieces.
     private static func tear(
-        _ offset: Int,
-        _ written: ArraySlice<UInt8>,
+        at offset: Int,
+        written: ArraySlice<UInt8>,
         into bytes: inout [UInt8],
-        _ unit: Int,
-        _ random: inout SplitMix64,
-        _ keeps: (inout SplitMix64) -> Bool
+        unit: Int,
+        using random: inout SplitMix64,
+        keeps: (inout SplitMix64) -> Bool
     ) {
         var start = offset
         while start < offset + written.count {

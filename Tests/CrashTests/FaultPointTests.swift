@@ -232,7 +232,7 @@ private struct KillTally {
                 outcome = try site.run(life: 1, killing: (point, 1))
             }
             tally.add(outcome, point, comment)
-            try await verify(site, template, point, comment, &tally)
+            try await verify(site, template: template, point: point, comment: comment, tally: &tally)
         }
         print(
             "kill points, \(scenario): \(tally.killed) kills at \(tally.perPoint.count) points, not reached: "
@@ -261,10 +261,10 @@ private struct KillTally {
 
     private func verify(
         _ site: KillSite,
-        _ template: KillTemplate,
-        _ point: FaultPoint,
-        _ comment: Comment,
-        _ tally: inout KillTally
+        template: KillTemplate,
+        point: FaultPoint,
+        comment: Comment,
+        tally: inout KillTally
     ) async throws {
         var verifier = CrashVerifier(store: site.store, journal: site.journal, seed: site.seed)
         if ![.recover, .remove].contains(site.scenario) { try Self.expectNone(&verifier, comment) }

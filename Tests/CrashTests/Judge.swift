@@ -36,7 +36,7 @@ struct Judge {
             // A region that was added or removed in this step is in only one of the two states.
             let both = [before, after].map { $0.queues.first { $0.region == queue.region } }
             guard let old = both[0] ?? both[1], let new = both[1] ?? both[0] else { continue }
-            let range = Self.bounds(old, new, issued, done)
+            let range = Self.bounds(old: old, new: new, issued: issued, done: done)
             expect(range.head.contains(queue.head), "\(queue.region): head \(queue.head), not in \(range.head)")
             expect(range.next.contains(queue.next), "\(queue.region): next \(queue.next), not in \(range.next)")
             let settings = isComplete ? [new.settings] : [old.settings, new.settings]
@@ -54,7 +54,7 @@ struct Judge {
             expect(entries.map(\.position) == Array(queue.head..<queue.next), "\(queue.region): positions")
             for (position, write) in entries + (found.dead[queue.region] ?? []) {
                 expect(
-                    isRight(write, position, queue.region, cut),
+                    isRight(write, position: position, region: queue.region, cut: cut),
                     "\(queue.region): entry \(position): \(write.identity)"
                 )
             }
@@ -79,18 +79,18 @@ struct Judge {
         var faults = found.errors
         for old in step.before.queues {
             guard let new = step.after.queues.first(where: { $0.region == old.region }) else { continue }
-            let range = Self.bounds(old, new, issued, done)
+            let range = Self.bounds(old: old, new: new, issued: issued, done: done)
             let entries = found.entries[old.region] ?? []
             let writes = Dictionary(entries.map { ($0.position, $0.write) }) { first, _ in first }
             for position in range.head.upperBound..<max(range.head.upperBound, range.next.lowerBound)
-            where writes[position].map({ isRight($0, position, old.region, cut) }) != true {
+            where writes[position].map({ isRight($0, position: position, region: old.region, cut: cut) }) != true {
                 faults.append("\(old.region): entry \(position) is missing, or another one")
             }
         }
         return faults
     }
 
-    private mutating func isRight(_ write: OutstandingWrite, _ position: UInt64, _ region: String, _ cut: Int) -> Bool {
+    private mutating func isRight(_ write: OutstandingWrite, position: UInt64, region: String, cut: Int) -> Bool {
         guard let place = timeline.places[region]?[position], place.issued < cut else { return false }
         let key = place.sequence << 1 | (place.origin == "us" ? 1 : 0)
         let known = writes[place.incarnation]?[key]
@@ -101,10 +101,10 @@ struct Judge {
 
     /// The possible positions of the head and the end of a queue.
     private static func bounds(
-        _ old: PowerState.Queue,
-        _ new: PowerState.Queue,
-        _ issued: [Timeline.Call],
-        _ done: [Timeline.Call]
+        old: PowerState.Queue,
+        new: PowerState.Queue,
+        issued: [Timeline.Call],
+        done: [Timeline.Call]
     ) -> (head: ClosedRange<UInt64>, next: ClosedRange<UInt64>) {
         var (headMin, headMax, nextMin) = (old.head, old.head, old.next)
         for (call, isDone) in issued.map({ call in (call, done.contains { $0.id == call.id }) }) {

@@ -69,7 +69,13 @@ import Testing
                 tally.images += 1
                 let scratch = try Recorder.scratch()
                 try image.write(to: scratch.path)
-                let faults = try await look(scratch.path + "/ledger", known, calls.end, isMade: isMade, &tally)
+                let faults = try await verify(
+                    scratch.path + "/ledger",
+                    known: known,
+                    end: calls.end,
+                    isMade: isMade,
+                    tally: &tally
+                )
                 try #require(
                     faults.isEmpty,
                     "seed \(seed), cut \(point) of \(trace.events.count), image \(index), \(remainder): \(faults)"
@@ -82,12 +88,12 @@ import Testing
         )
     }
 
-    private func look(
+    private func verify(
         _ path: String,
-        _ known: [LedgerCall],
-        _ end: UInt64,
+        known: [LedgerCall],
+        end: UInt64,
         isMade: Bool,
-        _ tally: inout PowerTally
+        tally: inout PowerTally
     ) async throws -> [String] {
         do throws(HoldfastError) {
             let ledger = try await AppliedLedger.open(at: path, mapSizeBytes: 1 << 30)

@@ -21,7 +21,7 @@ import Testing
             let trace = try Self.record(recorder, seed: own, steps: 40)
             let rebuilt = try Self.rebuilt(trace, before)
             #expect(try rebuilt.differences(from: recorder.root) == [], "the trace of seed \(own) is not all there is")
-            let faults = try await Self.cut(trace, before, recorder, seed: own, &tally)
+            let faults = try await Self.cut(trace, before: before, recorder: recorder, seed: own, tally: &tally)
             guard faults.isEmpty else {
                 Issue.record("\(faults.joined(separator: "\n"))\nThe trace: \(recorder.keep("power-\(own)"))")
                 return
@@ -55,10 +55,10 @@ import Testing
     /// Cuts the power at random points of one trace, and returns the errors of the first bad image.
     private static func cut(
         _ trace: Trace,
-        _ before: Disk,
-        _ recorder: Recorder,
+        before: Disk,
+        recorder: Recorder,
         seed: UInt64,
-        _ tally: inout PowerTally
+        tally: inout PowerTally
     ) async throws -> [String] {
         var random = SplitMix64(seed: seed)
         let timeline = try Timeline(trace)
@@ -86,7 +86,13 @@ import Testing
                 let scratch = try Recorder.scratch()
                 try image.write(to: scratch.path)
                 let again = point > timeline.created && tally.images % 8 == 0
-                let faults = try await look(scratch.path + "/store", point, &judge, &tally, again: again)
+                let faults = try await verify(
+                    scratch.path + "/store",
+                    cut: point,
+                    judge: &judge,
+                    tally: &tally,
+                    again: again
+                )
                 guard faults.isEmpty else {
                     return ["seed \(seed), cut \(point) of \(trace.events.count), image \(index), \(remainder):"]
                         + faults
@@ -97,11 +103,11 @@ import Testing
     }
 
     /// Opens an image as its service would, and compares it with the promises.
-    private static func look(
+    private static func verify(
         _ store: String,
-        _ cut: Int,
-        _ judge: inout Judge,
-        _ tally: inout PowerTally,
+        cut: Int,
+        judge: inout Judge,
+        tally: inout PowerTally,
         again: Bool
     ) async throws -> [String] {
         let timeline = judge.timeline

@@ -47,11 +47,11 @@ enum PowerSubcommand: String, CaseIterable, CustomTestStringConvertible {
     ///
     /// The cuts are at `points`. Without `points` they are random, and some are after the last event.
     static func eachCut(
-        _ trace: Trace,
-        _ before: Disk,
-        _ recorder: Recorder,
-        _ random: inout SplitMix64,
-        _ tally: inout PowerTally,
+        of trace: Trace,
+        before: Disk,
+        recorder: Recorder,
+        using random: inout SplitMix64,
+        tally: inout PowerTally,
         at points: [Int]? = nil,
         _ body: (
             _ cut: Int,
@@ -100,7 +100,8 @@ enum PowerSubcommand: String, CaseIterable, CustomTestStringConvertible {
         let rightNew =
             subcommand == .restore ? "digest \(try Self.digest(recorder.root + (subcommand.made ?? ""))) clean" : right
         var tally = PowerTally()
-        try await Self.eachCut(trace, before, recorder, &random, &tally) { (cut, images, tally) in
+        try await Self.eachCut(of: trace, before: before, recorder: recorder, using: &random, tally: &tally) {
+            (cut, images, tally) in
             let isDone = cut == trace.events.count
             let stores = ["/store"] + (subcommand.made.map { [$0] } ?? [])
             let looked = try Tool.run(
@@ -158,7 +159,8 @@ enum PowerSubcommand: String, CaseIterable, CustomTestStringConvertible {
         var tally = PowerTally()
         // The replica is created during the first of these events, and the sync of its first command follows soon.
         let points = Rounds.sample(1...min(trace.events.count, 60), step: 3)
-        try await Self.eachCut(trace, before, recorder, &random, &tally, at: points) { (cut, images, tally) in
+        try await Self.eachCut(of: trace, before: before, recorder: recorder, using: &random, tally: &tally, at: points)
+        { (cut, images, tally) in
             for (index, image) in images.enumerated() {
                 let again = try Tool.run(arguments(image.directory.path), program: Tool.worker)
                 try #require(

@@ -92,14 +92,21 @@ import Testing
         }
         // Some seeds need more rounds until every kind of fault has occurred.
         for round in 0..<Self.rounds + 200 where round < Self.rounds || !hasMetAllFaults {
-            let fresh = Self.writes(Int.random(in: 0...60, using: &random), round, &next, &random)
+            let fresh = Self.writes(
+                count: Int.random(in: 0...60, using: &random),
+                round: round,
+                next: &next,
+                using: &random
+            )
             writes += fresh
             try await controller.append(fresh, to: "eu")
-            try await Self.live(ledger, controller, mayKill: true, &tally, &random)
-            if round % 5 == 4 { try await Self.verify(ledger, writes, "seed \(seed), round \(round)", &tally) }
+            try await Self.live(ledger: ledger, controller: controller, mayKill: true, tally: &tally, using: &random)
+            if round % 5 == 4 {
+                try await Self.verify(ledger, writes: writes, comment: "seed \(seed), round \(round)", tally: &tally)
+            }
         }
-        try await Self.live(ledger, controller, mayKill: false, &tally, &random)
-        try await Self.verify(ledger, writes, "seed \(seed)", &tally)
+        try await Self.live(ledger: ledger, controller: controller, mayKill: false, tally: &tally, using: &random)
+        try await Self.verify(ledger, writes: writes, comment: "seed \(seed)", tally: &tally)
         #expect(tally.applied == writes.count)
         #expect(try await controller.pendingCount(for: "eu") == 0)
         await controller.close()
@@ -113,10 +120,10 @@ import Testing
 
     /// New writes of two origins, which sometimes skip sequences, and sometimes start a new incarnation.
     private static func writes(
-        _ count: Int,
-        _ round: Int,
-        _ next: inout [RegionID: UInt64],
-        _ random: inout SplitMix64
+        count: Int,
+        round: Int,
+        next: inout [RegionID: UInt64],
+        using random: inout SplitMix64
     ) -> [OutstandingWrite] {
         (0..<count).map { _ in
             let origin: RegionID = Bool.random(using: &random) ? "us" : "ap"
@@ -135,11 +142,11 @@ import Testing
 
     /// Delivers the outstanding writes to a receiver that is killed at a random moment.
     private static func live(
-        _ ledger: String,
-        _ controller: RegionFailoverController,
+        ledger: String,
+        controller: RegionFailoverController,
         mayKill: Bool,
-        _ tally: inout Tally,
-        _ random: inout SplitMix64
+        tally: inout Tally,
+        using random: inout SplitMix64
     ) async throws {
         let life = try Life(ledger)
         if mayKill, Int.random(in: 0..<8, using: &random) == 0 {
@@ -180,9 +187,9 @@ import Testing
     /// Checks that the log contains a first part of all writes, each once and in order.
     private static func verify(
         _ path: String,
-        _ writes: [OutstandingWrite],
-        _ comment: Comment,
-        _ tally: inout Tally
+        writes: [OutstandingWrite],
+        comment: Comment,
+        tally: inout Tally
     ) async throws {
         // The receiver was killed before it had created its store.
         guard FileManager.default.fileExists(atPath: path + "/ledger.mdb") else { return }

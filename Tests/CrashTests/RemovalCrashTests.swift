@@ -87,7 +87,14 @@ import Testing
             "park", recorder.root + "/store", "--region", "eu", "--key-prefix", "k3", "--yes",
         ])
         let points = [1, trace.events.count] + Rounds.sample(2..<trace.events.count, step: 3)
-        try await PowerSubcommandTests.eachCut(trace, before, recorder, &random, &tally, at: points) {
+        try await PowerSubcommandTests.eachCut(
+            of: trace,
+            before: before,
+            recorder: recorder,
+            using: &random,
+            tally: &tally,
+            at: points
+        ) {
             (cut, images, _) in
             for image in images {
                 let found = try sequences(image.directory.path + "/store", "eu")

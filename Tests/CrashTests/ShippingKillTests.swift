@@ -31,7 +31,12 @@ import Testing
         var round = 0
         while round < Self.rounds {
             let count = min(Self.roundsPerStore, Self.rounds - round)
-            try await runStore(count, "seed \(seed), rounds \(round)...", &random, &tally)
+            try await runStore(
+                rounds: count,
+                comment: "seed \(seed), rounds \(round)...",
+                using: &random,
+                tally: &tally
+            )
             round += count
         }
         print(
@@ -44,10 +49,10 @@ import Testing
 
     /// Runs some rounds with one store and one receiver.
     private func runStore(
-        _ rounds: Int,
-        _ comment: Comment,
-        _ random: inout SplitMix64,
-        _ tally: inout Tally
+        rounds: Int,
+        comment: Comment,
+        using random: inout SplitMix64,
+        tally: inout Tally
     ) async throws {
         let directory = try TemporaryDirectory()
         let store = directory.appending("store")

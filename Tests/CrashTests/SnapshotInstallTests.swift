@@ -161,7 +161,14 @@ import Testing
         var tally = PowerTally()
         // The random cuts can all fall after the switch to the new state, so the first event gets a cut too.
         for points in [nil, [1]] {
-            try await PowerSubcommandTests.eachCut(trace, before, recorder, &random, &tally, at: points) {
+            try await PowerSubcommandTests.eachCut(
+                of: trace,
+                before: before,
+                recorder: recorder,
+                using: &random,
+                tally: &tally,
+                at: points
+            ) {
                 (cut, images, tally) in
                 for (index, image) in images.enumerated() {
                     let place: Comment = "cut \(cut) of \(trace.events.count), image \(index), \(image.remainder)"

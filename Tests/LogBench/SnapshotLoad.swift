@@ -100,7 +100,12 @@ private struct SnapshotBench {
         try await replica.controller.replica.publishSnapshot(through: DirectoryTransport(path: snapshots))
         guard let manifest = try await log.newestSnapshot() else { throw BenchFailure(what: "no snapshot") }
         try await log.trim(through: manifest.index)
-        let second = try SecondReplica("r2", etcd.directory.appending("r2"), snapshots, etcd.endpoints)
+        let second = try SecondReplica(
+            name: "r2",
+            path: etcd.directory.appending("r2"),
+            snapshots: snapshots,
+            endpoints: etcd.endpoints
+        )
         // This index is higher than any that an earlier run of the second replica has reported.
         let index = try await log.barrier()
         while try await log.members().first(where: { $0.member == "r2" })?.syncedIndex ?? 0 < index {
@@ -116,7 +121,7 @@ private final class SecondReplica {
     private let child: ChildProcess
     private let path: String
 
-    init(_ name: String, _ path: String, _ snapshots: String, _ endpoints: [String]) throws {
+    init(name: String, path: String, snapshots: String, endpoints: [String]) throws {
         self.path = path
         child = try ChildProcess(
             CommandLine.arguments[0],

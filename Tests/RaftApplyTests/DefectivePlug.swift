@@ -59,7 +59,7 @@ final class DefectiveCluster: PluggedCluster {
     func start(_ member: Int, _ plug: RaftPlug) async throws {
         state.withLock { $0.starts[member, default: 0] += 1 }
         let callbacks = MemoryEngine.Callbacks(
-            apply: { self.apply($0, $1, member, plug) },
+            apply: { self.apply($0, at: $1, member: member, plug: plug) },
             snapshot: { path in
                 let old = self.state.withLock { $0.snapshot }
                 guard self.defect == .givesOldSnapshots, let old else {
@@ -82,7 +82,7 @@ final class DefectiveCluster: PluggedCluster {
         }
     }
 
-    private func apply(_ entry: [UInt8], _ index: UInt64, _ member: Int, _ plug: RaftPlug) {
+    private func apply(_ entry: [UInt8], at index: UInt64, member: Int, plug: RaftPlug) {
         let calls = state.withLock { state -> [([UInt8], UInt64)] in
             let isNew = index > state.handed[member] ?? 0
             defer { state.handed[member] = max(index, state.handed[member] ?? 0) }

@@ -7,20 +7,27 @@ extension LinearizabilityFault {
     static let leads: [LinearizabilityFault] = [
         Self(
             "an epoch that goes back",
-            bad: [promote("us", 2, "eu", 1...8), leads(2, "eu", 2...3), leads(1, "us", 4...5)],
-            mended: [promote("us", 2, "eu", 1...8), leads(1, "us", 2...3), leads(2, "eu", 4...5)]
+            bad: [promote("us", epoch: 2, primary: "eu", during: 1...8), leads(2, "eu", 2...3), leads(1, "us", 4...5)],
+            mended: [
+                promote("us", epoch: 2, primary: "eu", during: 1...8), leads(1, "us", 2...3), leads(2, "eu", 4...5),
+            ]
         ),
-        Self("an epoch that is skipped", [], bad: promote("us", 3, "eu", 1...2), mended: promote("us", 2, "eu", 1...2)),
+        Self(
+            "an epoch that is skipped",
+            [],
+            bad: promote("us", epoch: 3, primary: "eu", during: 1...2),
+            mended: promote("us", epoch: 2, primary: "eu", during: 1...2)
+        ),
         Self(
             "an epoch that is given twice",
-            [promote("us", 2, "eu", 1...2)],
+            [promote("us", epoch: 2, primary: "eu", during: 1...2)],
             bad: hand(to: "ap", 2, "ap", 3...4),
             mended: hand(to: "ap", 3, "ap", 3...4)
         ),
         Self(
             "two primaries in one epoch",
-            [promote("us", 2, "eu", 1...4)],
-            bad: promote("us", 2, "ap", 1...4),
+            [promote("us", epoch: 2, primary: "eu", during: 1...4)],
+            bad: promote("us", epoch: 2, primary: "ap", during: 1...4),
             mended: lead(.promote(awayFrom: "us", ifEpoch: nil), .refused(.illegalTransition), 1...4)
         ),
         Self(
@@ -50,30 +57,30 @@ extension LinearizabilityFault {
         Self(
             "a promotion of the region that failed",
             [],
-            bad: promote("us", 2, "us", 1...2),
-            mended: promote("us", 2, "ap", 1...2)
+            bad: promote("us", epoch: 2, primary: "us", during: 1...2),
+            mended: promote("us", epoch: 2, primary: "ap", during: 1...2)
         ),
         Self(
             "a promotion out of the deployment",
             [],
-            bad: promote("us", 2, "mars", 1...2),
-            mended: promote("us", 2, "ap", 1...2)
+            bad: promote("us", epoch: 2, primary: "mars", during: 1...2),
+            mended: promote("us", epoch: 2, primary: "ap", during: 1...2)
         ),
         Self(
             "a promotion away from one that does not lead",
             [],
-            bad: promote("eu", 2, "ap", 1...2),
-            mended: promote("us", 2, "ap", 1...2)
+            bad: promote("eu", epoch: 2, primary: "ap", during: 1...2),
+            mended: promote("us", epoch: 2, primary: "ap", during: 1...2)
         ),
         Self(
             "a refusal with a wrong epoch",
-            [promote("us", 2, "eu", 1...2)],
+            [promote("us", epoch: 2, primary: "eu", during: 1...2)],
             bad: lead(.switchover(to: "ap", ifEpoch: 1), .staleEpoch(3), 3...4),
             mended: lead(.switchover(to: "ap", ifEpoch: 1), .staleEpoch(2), 3...4)
         ),
         Self(
             "a refusal as stale of what is not",
-            [promote("us", 2, "eu", 1...2)],
+            [promote("us", epoch: 2, primary: "eu", during: 1...2)],
             bad: lead(.switchover(to: "ap", ifEpoch: 2), .staleEpoch(2), 3...4),
             mended: lead(.switchover(to: "ap", ifEpoch: 3), .staleEpoch(2), 3...4)
         ),
@@ -85,9 +92,9 @@ extension LinearizabilityFault {
         ),
         Self(
             "a stale call that is let pass",
-            [promote("us", 2, "eu", 1...2)],
-            bad: promote("eu", if: 1, 3, "ap", 3...4),
-            mended: promote("eu", if: 2, 3, "ap", 3...4)
+            [promote("us", epoch: 2, primary: "eu", during: 1...2)],
+            bad: promote("eu", if: 1, epoch: 3, primary: "ap", during: 3...4),
+            mended: promote("eu", if: 2, epoch: 3, primary: "ap", during: 3...4)
         ),
         Self(
             "a refusal to demote the acting primary",

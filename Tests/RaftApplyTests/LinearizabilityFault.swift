@@ -137,9 +137,9 @@ struct LinearizabilityFault: Sendable, CustomTestStringConvertible {
     static func promote(
         _ failed: RegionID,
         if expected: UInt64? = nil,
-        _ epoch: UInt64,
-        _ primary: RegionID,
-        _ times: ClosedRange<UInt64>
+        epoch: UInt64,
+        primary: RegionID,
+        during times: ClosedRange<UInt64>
     ) -> LeadOperation {
         lead(.promote(awayFrom: failed, ifEpoch: expected), .changed(epoch: epoch, primary: primary), times)
     }

@@ -239,14 +239,14 @@ actor ToyMachine: OnDiskStateMachine {
         }
         guard var session = state.sessions[name] else { return .sessionExpired }
         defer { state.sessions[name] = session }
-        return execute(envelope, index, digest, &session)
+        return execute(envelope, at: index, digest: digest, session: &session)
     }
 
     private func execute(
         _ envelope: CommandEnvelope,
-        _ index: UInt64,
-        _ digest: String,
-        _ session: inout Session
+        at index: UInt64,
+        digest: String,
+        session: inout Session
     ) -> ProposalOutcome {
         let sequence = envelope.id.sequence
         session.lastIndex = index

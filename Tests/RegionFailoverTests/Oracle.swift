@@ -110,10 +110,12 @@ struct Oracle {
         case .heartbeat(let place): heartbeat(place)
         case .tick: tick()
         case .demoteAndPromote(let place, let target, let force, let ifEpoch):
-            demoteAndPromote(place, target, force, ifEpoch)
-        case .readmit(let place, let most, let force, let ifEpoch): readmit(place, most, force, ifEpoch)
+            demoteAndPromote(place, target: target, force: force, ifEpoch: ifEpoch)
+        case .readmit(let place, let most, let force, let ifEpoch):
+            readmit(place, maximumPending: most, force: force, ifEpoch: ifEpoch)
         case .switchover(let place, let ifEpoch): switchover(place, ifEpoch)
-        case .configure(let new, let wrong, let force, let ifEpoch): configure(new, wrong, force, ifEpoch)
+        case .configure(let new, let wrong, let force, let ifEpoch):
+            configure(new, wrong: wrong, force: force, ifEpoch: ifEpoch)
         case .pauseReplay(let place): mark(place, .paused, !queues[place].isPaused)
         case .resumeReplay(let place): mark(place, .resumed, queues[place].isPaused)
         case .clearResync(let place): mark(place, .resyncCleared, queues[place].needsResync)
@@ -212,7 +214,7 @@ extension Oracle {
             .map { Self.names[$0.0] }
     }
 
-    private mutating func demoteAndPromote(_ place: Int, _ target: Int?, _ force: Bool, _ ifEpoch: UInt64?) -> Outcome {
+    private mutating func demoteAndPromote(_ place: Int, target: Int?, force: Bool, ifEpoch: UInt64?) -> Outcome {
         if let stale = fence(ifEpoch) { return stale }
         guard sites[place].isMember else { return refuse(.unknownRegion, place) }
         guard sites[place].leads else { return forbid("demoteAndPromote", place) }
@@ -253,7 +255,7 @@ extension Oracle {
         ])
     }
 
-    private mutating func readmit(_ place: Int, _ most: UInt64, _ force: Bool, _ ifEpoch: UInt64?) -> Outcome {
+    private mutating func readmit(_ place: Int, maximumPending most: UInt64, force: Bool, ifEpoch: UInt64?) -> Outcome {
         if let stale = fence(ifEpoch) { return stale }
         guard sites[place].isMember else { return refuse(.unknownRegion, place) }
         guard !sites[place].leads else { return forbid("readmit", place) }
@@ -275,9 +277,9 @@ extension Oracle {
 
     private mutating func configure(
         _ new: FailoverConfiguration,
-        _ wrong: String?,
-        _ force: Bool,
-        _ ifEpoch: UInt64?
+        wrong: String?,
+        force: Bool,
+        ifEpoch: UInt64?
     ) -> Outcome {
         if let stale = fence(ifEpoch) { return stale }
         if let wrong { return .refused(Refusal(code: .invalidConfiguration, field: wrong)) }

@@ -29,7 +29,7 @@ private struct Uses {
     var kinds: Set<OutstandingWrite.Kind> = []
     var isLarge = false
 
-    mutating func take(_ table: Table, _ key: [UInt8], _ value: [UInt8], _ codec: FrameCodecs) throws {
+    mutating func addRow(of table: Table, key: [UInt8], value: [UInt8], codec: FrameCodecs) throws {
         tables.insert(String(table.name.split(separator: "/")[0]))
         guard table.hasRows else { return try take(value, codec) }
         let fields = try Row.open(value.span, key: key, in: table)
@@ -102,7 +102,9 @@ private struct FrameCodecs {
                 }
                 return pairs
             }
-            for (table, key, value) in pairs { try uses.take(table, key, value, FrameCodecs(reader: reader)) }
+            for (table, key, value) in pairs {
+                try uses.addRow(of: table, key: key, value: value, codec: FrameCodecs(reader: reader))
+            }
         }
         #expect(
             uses.tables == [

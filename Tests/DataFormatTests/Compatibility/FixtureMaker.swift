@@ -95,7 +95,8 @@ struct FixtureMaker {
     /// Makes a store with blocks of every kind, limits, shares, pauses and settings, and a backup of it.
     private func makeQueues() async throws {
         let first = try await create("queues", limits: QueueLimits(entriesMax: 5000))
-        // A frame that zstd makes shorter, one that it does not, one with skipped entries, a large value, an extreme one.
+        // A frame that zstd makes shorter, one that it does not, one with skipped entries, a large value, an extreme
+        // one.
         for start in stride(from: 1 as UInt64, through: 801, by: 200) {
             try await first.append(writes(start...(start + 199)), to: ["eu", "ap"])
         }
@@ -192,12 +193,19 @@ struct FixtureMaker {
             if batch.entries.contains(where: { $0.position > 55 }) { break }
         }
         let now = Timestamp(milliseconds: time.wallMilliseconds)
-        try await park(second, "eu", 62, .attempts, "refused: n\u{f8}", now)
-        try await park(second, "eu", 64, .key, "", now)
+        try await park(on: second, region: "eu", position: 62, cause: .attempts, reason: "refused: n\u{f8}", now: now)
+        try await park(on: second, region: "eu", position: 64, cause: .key, reason: "", now: now)
         _ = try await second.drain("ap", max: 4)
         // Of three dead letters, one is queued again, one is dropped and one stays.
         for position in 5...7 as ClosedRange<UInt64> {
-            try await park(second, "ap", position, .attempts, String(repeating: "r", count: 1024), now)
+            try await park(
+                on: second,
+                region: "ap",
+                position: position,
+                cause: .attempts,
+                reason: String(repeating: "r", count: 1024),
+                now: now
+            )
         }
         _ = try await second.retryDeadLetters("ap", .positions([5]))
         _ = try await second.dropDeadLetters("ap", .positions([6]))
@@ -294,12 +302,12 @@ struct FixtureMaker {
     }
 
     private func park(
-        _ controller: RegionFailoverController,
-        _ region: RegionID,
-        _ position: UInt64,
-        _ cause: DeadRow.Cause,
-        _ reason: String,
-        _ now: Timestamp
+        on controller: RegionFailoverController,
+        region: RegionID,
+        position: UInt64,
+        cause: DeadRow.Cause,
+        reason: String,
+        now: Timestamp
     ) async throws {
         _ = try await controller.acknowledge(region, through: position - 1)
         try await controller.store.transact { (transaction) throws(HoldfastError) in
@@ -469,7 +477,14 @@ struct FixtureMaker {
         }
         try await controller.append(writes(41...700), to: "ap")
         _ = try await controller.acknowledge("eu", through: 25)
-        try await park(controller, "eu", 26, .attempts, "refused", controller.now)
+        try await park(
+            on: controller,
+            region: "eu",
+            position: 26,
+            cause: .attempts,
+            reason: "refused",
+            now: controller.now
+        )
         try keep(name, directory.appending(name))
         await controller.close()
     }

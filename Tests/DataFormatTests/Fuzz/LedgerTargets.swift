@@ -57,7 +57,7 @@ enum LedgerTargets {
             let value = Row.seal(fields, key: key, in: table)
             try FormatTargets.same(try Row.open(value.span, key: key, in: table), fields)
             do {
-                try decode(table, key, fields, value)
+                try decode(table, key: key, fields: fields, value: value)
                 return true
             } catch is FormatError {
                 return false
@@ -67,9 +67,9 @@ enum LedgerTargets {
 
     private static func decode(
         _ table: LedgerTable,
-        _ key: [UInt8],
-        _ fields: [UInt8],
-        _ value: [UInt8]
+        key: [UInt8],
+        fields: [UInt8],
+        value: [UInt8]
     ) throws {
         switch table {
         case .state: return

@@ -83,13 +83,13 @@ struct Recipe {
             let step = Step(rawValue: recipe[place] % UInt8(Step.allCases.count)) ?? .flip
             let offset = Int(number(recipe[(place + 1)..<(place + 5)])) % max(1, file.count)
             let value = number(recipe[(place + 5)..<(place + stepSize)])
-            apply(step, offset, value, &file)
+            apply(step, offset: offset, value: value, to: &file)
             place += stepSize
         }
         return file
     }
 
-    private static func apply(_ step: Step, _ offset: Int, _ value: UInt64, _ file: inout [UInt8]) {
+    private static func apply(_ step: Step, offset: Int, value: UInt64, to file: inout [UInt8]) {
         func set(_ width: Int, _ file: inout [UInt8]) {
             for index in 0..<width where offset + index < file.count {
                 file[offset + index] = UInt8(truncatingIfNeeded: value >> UInt64(8 * index))

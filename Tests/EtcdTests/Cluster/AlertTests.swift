@@ -48,7 +48,7 @@ struct AlertTests {
     func noSpace() async throws {
         let cluster = try await NodeCluster(members: 1, replicas: 1)
         let deployment = #"{"local":"us","regions":["us","eu"],"suspectAfterMs":3600000}"#
-        try await cluster.ask(0, "POST", "/configure", deployment)
+        try await cluster.ask(0, "POST", "/configure", body: deployment)
         #expect(try await wait(cluster, "/metrics") { _ in true }.contains("holdfast_log_reachable 1\n"))
         #expect(try await problems(cluster).isEmpty)
         // The database is larger than this quota, so the next write raises the alarm.
@@ -73,7 +73,7 @@ struct AlertTests {
         try await wait(cluster, "/ready?for=append") { $0.hasPrefix("200") }
         // The size of the database is measured only from time to time.
         try await until { try await problems(cluster).isEmpty }
-        try await cluster.ask(0, "POST", "/append?region=eu", #"{"key":"k","value":"v"}"#)
+        try await cluster.ask(0, "POST", "/append?region=eu", body: #"{"key":"k","value":"v"}"#)
     }
 
     @Test(
@@ -82,7 +82,7 @@ struct AlertTests {
     func silentPrimary() async throws {
         let cluster = try await NodeCluster(members: 1, replicas: 1)
         let deployment = #"{"local":"us","regions":["us","eu"],"suspectAfterMs":1000}"#
-        try await cluster.ask(0, "POST", "/configure", deployment)
+        try await cluster.ask(0, "POST", "/configure", body: deployment)
         let metrics = try await wait(cluster, "/metrics") {
             $0.contains(#"holdfast_region_state{region="us",state="suspect"} 1"#)
         }
@@ -91,7 +91,7 @@ struct AlertTests {
         #expect(metrics.contains(#"holdfast_awaits_readmission{region="us"} 0"#))
 
         // From here on, silence does not matter.
-        try await cluster.ask(0, "POST", "/configure", #"{"suspectAfterMs":3600000}"#)
+        try await cluster.ask(0, "POST", "/configure", body: #"{"suspectAfterMs":3600000}"#)
         for _ in 0..<2 {
             for region in ["us", "eu"] { try await cluster.ask(0, "POST", "/heartbeat?region=\(region)") }
         }
@@ -102,7 +102,7 @@ struct AlertTests {
         try await wait(cluster, "/metrics") { $0.contains(#"holdfast_awaits_readmission{region="us"} 1"#) }
         // Under load, the queue of the old primary is never empty.
         let lines = (1...5).map { #"{"key":"k\#($0)","value":"v"}"# }.joined(separator: "\n")
-        try await cluster.ask(0, "POST", "/append?region=us", lines)
+        try await cluster.ask(0, "POST", "/append?region=us", body: lines)
         let grown = try await wait(cluster, "/metrics") { _ in true }
         #expect(grown.contains(#"holdfast_queue_growth{region="us"} 5"#), "\(grown)")
         let found = try await problems(cluster).first {

@@ -85,7 +85,7 @@ private struct MeasuredNode {
         let end = ContinuousClock.now + .seconds(60)
         var answer: Answer?
         while ContinuousClock.now < end {
-            answer = await NodeClient.ask(node.port, body == nil ? "GET" : "POST", path, body ?? "", seconds: 60)
+            answer = await NodeClient.ask(node.port, body == nil ? "GET" : "POST", path, body: body ?? "", seconds: 60)
             if let answer, answer.status == 200 || answer.status == 204 { return }
             try await Task.sleep(for: .milliseconds(20))
         }

@@ -32,8 +32,13 @@ struct FailoverRequestTests {
     @Test("if no region can lead, the refusal has the request that changes that") func silent() async throws {
         let cluster = try await NodeCluster(members: 1, replicas: 1)
         let port = cluster.nodes[0].port
-        try await cluster.ask(0, "POST", "/configure", #"{"local":"us","regions":["us","ap"],"suspectAfterMs":500}"#)
-        try await cluster.ask(0, "POST", "/append?region=ap", #"{"key":"a","value":"b"}"#)
+        try await cluster.ask(
+            0,
+            "POST",
+            "/configure",
+            body: #"{"local":"us","regions":["us","ap"],"suspectAfterMs":500}"#
+        )
+        try await cluster.ask(0, "POST", "/append?region=ap", body: #"{"key":"a","value":"b"}"#)
         var plan = try await cluster.ask(0, "GET", "/plan").decode(Plan.self)
         while plan.successor != nil { plan = try await cluster.ask(0, "GET", "/plan").decode(Plan.self) }
         #expect(plan.regions.map(\.region) == ["ap", "us"] && plan.regions.map(\.entries) == [1, 0])
@@ -52,8 +57,8 @@ struct FailoverRequestTests {
         let cluster = try await NodeCluster(members: 1, replicas: 1)
         let port = cluster.nodes[0].port
         let deployment = #"{"local":"us","regions":["us","eu","ap"],"suspectAfterMs":3600000}"#
-        try await cluster.ask(0, "POST", "/configure", deployment)
-        try await cluster.ask(0, "POST", "/append?region=eu", #"{"key":"a","value":"b"}"#)
+        try await cluster.ask(0, "POST", "/configure", body: deployment)
+        try await cluster.ask(0, "POST", "/append?region=eu", body: #"{"key":"a","value":"b"}"#)
         for path in ["drain", "pause", "resume", "heartbeat", "clear-resync", "fail", "switchover", "readmit"] {
             let answer = await NodeClient.ask(port, "POST", "/\(path)?region=eu&epoch=7")
             #expect(answer?.code == "staleEpoch", "\(path)")

@@ -20,7 +20,7 @@ struct LeadRequestTests {
             0,
             "POST",
             "/configure",
-            #"{"local":"us","regions":["us","eu"],"suspectAfterMs":3600000,"leaseMs":2000}"#
+            body: #"{"local":"us","regions":["us","eu"],"suspectAfterMs":3600000,"leaseMs":2000}"#
         )
         let keepers = (["us", "eu"] as [RegionID]).map { region in
             LeadKeeper(region: region) { request in
@@ -44,7 +44,7 @@ struct LeadRequestTests {
 
     @Test("a region's service works with replicas, also when the first one is away") func link() async throws {
         let cluster = try await NodeCluster(members: 1, replicas: 2)
-        try await cluster.ask(0, "POST", "/configure", #"{"local":"us","regions":["us","eu"],"leaseMs":5000}"#)
+        try await cluster.ask(0, "POST", "/configure", body: #"{"local":"us","regions":["us","eu"],"leaseMs":5000}"#)
         let directory = try TemporaryDirectory()
         let database = try RegionDatabase(directory.appending("us"))
         let link = HTTPLink(urls: cluster.nodes.compactMap { URL(string: "http://127.0.0.1:\($0.port)/link") })

@@ -28,7 +28,7 @@ struct NemesisTests {
             0,
             "POST",
             "/configure",
-            #"{"local":"us","regions":["us","eu","ap"],"suspectAfterMs":3600000}"#
+            body: #"{"local":"us","regions":["us","eu","ap"],"suspectAfterMs":3600000}"#
         )
         let history = History()
         let ending = Ending()
@@ -39,7 +39,14 @@ struct NemesisTests {
                 let client = try Client("client-\(number)")
                 for caller in (number * Self.callers)..<((number + 1) * Self.callers) {
                     group.addTask {
-                        var caller = Caller(caller, of: client, cluster, history, ending, seed: seed)
+                        var caller = Caller(
+                            caller,
+                            of: client,
+                            cluster: cluster,
+                            history: history,
+                            ending: ending,
+                            seed: seed
+                        )
                         await caller.run()
                     }
                 }
@@ -51,7 +58,7 @@ struct NemesisTests {
         try await cluster.etcd.waitUntilHealthy()
         try await cluster.waitUntilReady()
         let (number, client) = (Self.clients * Self.callers, try Client("last"))
-        var last = Caller(number, of: client, cluster, history, Ending(), seed: seed)
+        var last = Caller(number, of: client, cluster: cluster, history: history, ending: Ending(), seed: seed)
         await last.read()
         let digests = try await cluster.digests()
         #expect(Set(digests).count == 1, "seed \(seed): \(digests)")

@@ -31,7 +31,7 @@ enum NodeClient {
         _ port: UInt16,
         _ method: String,
         _ path: String,
-        _ body: String = "",
+        body: String = "",
         seconds: Int = 8
     ) async -> Answer? {
         let head =

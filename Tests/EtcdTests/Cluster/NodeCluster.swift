@@ -78,8 +78,8 @@ final class NodeCluster: Sendable {
 
     /// Sends a request to a replica, and throws unless the answer has status 200 or 204.
     @discardableResult
-    func ask(_ node: Int, _ method: String, _ path: String, _ body: String = "") async throws -> Answer {
-        let answer = await NodeClient.ask(nodes[node].port, method, path, body, seconds: 60)
+    func ask(_ node: Int, _ method: String, _ path: String, body: String = "") async throws -> Answer {
+        let answer = await NodeClient.ask(nodes[node].port, method, path, body: body, seconds: 60)
         guard let answer, answer.status == 200 || answer.status == 204 else {
             let said = answer.map { "\($0.status) \(String(decoding: $0.body, as: UTF8.self))" } ?? "no answer"
             throw Failure(description: "\(nodes[node].name) answered to \(method) \(path): \(said)")

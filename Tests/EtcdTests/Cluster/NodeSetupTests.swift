@@ -50,10 +50,10 @@ struct NodeSetupTests {
         async throws
     {
         let cluster = try await NodeCluster(members: 1, replicas: 2)
-        try await cluster.ask(0, "POST", "/configure", Self.deployment)
+        try await cluster.ask(0, "POST", "/configure", body: Self.deployment)
         let (path, backups) = (cluster.nodes[1].path, try TemporaryDirectory())
         for (count, command) in zip(1..., ["queues", "info", "backup", "dump", "queues", "info"]) {
-            try await cluster.ask(0, "POST", "/append?region=eu", ToolStore.lines(count...count))
+            try await cluster.ask(0, "POST", "/append?region=eu", body: ToolStore.lines(count...count))
             let outcome = try await Tool.runBeside(
                 [command, path] + (command == "backup" ? ["--to", backups.path] : [])
             )
@@ -82,12 +82,12 @@ struct NodeSetupTests {
                 "--snapshot-every", "1MiB", "--http-stall", "1min",
             ]
         )
-        try await cluster.ask(0, "POST", "/configure", Self.deployment)
-        try await cluster.ask(0, "POST", "/append?region=eu", ToolStore.lines(1...1))
+        try await cluster.ask(0, "POST", "/configure", body: Self.deployment)
+        try await cluster.ask(0, "POST", "/append?region=eu", body: ToolStore.lines(1...1))
         // The replay is running once it has failed to reach eu.
         try await poll { cluster.nodes[0].log.contains("A send failed") }
-        try await cluster.ask(0, "POST", "/configure", #"{"regions":["us","eu","ap"]}"#)
-        try await cluster.ask(0, "POST", "/append?region=ap", ToolStore.lines(1...3))
+        try await cluster.ask(0, "POST", "/configure", body: #"{"regions":["us","eu","ap"]}"#)
+        try await cluster.ask(0, "POST", "/append?region=ap", body: ToolStore.lines(1...3))
         try await poll {
             String(decoding: try await cluster.ask(0, "GET", "/state").body, as: UTF8.self).contains(
                 #""acknowledged":3"#
@@ -147,7 +147,7 @@ struct NodeSetupTests {
 
     @Test("idle clients leave file descriptors to the replica, and the tool gets in") func descriptors() async throws {
         let cluster = try await NodeCluster(members: 1, replicas: 1)
-        try await cluster.ask(0, "POST", "/configure", Self.deployment)
+        try await cluster.ask(0, "POST", "/configure", body: Self.deployment)
         let node = cluster.nodes[0]
         let process = try #require(node.processID)
         try #require(try Tool.run(["--pid", "\(process)", "--nofile=100"], program: "/usr/bin/prlimit").status == 0)

@@ -29,25 +29,25 @@ struct NodeTests {
     @Test("a replica that ends on SIGTERM keeps everything that it has applied, and continues after a restart")
     func terminated() async throws {
         let cluster = try await NodeCluster(members: 1, replicas: 1)
-        try await cluster.ask(0, "POST", "/configure", Self.deployment)
-        try await cluster.ask(0, "POST", "/append?region=eu", Self.lines(1...50))
+        try await cluster.ask(0, "POST", "/configure", body: Self.deployment)
+        try await cluster.ask(0, "POST", "/append?region=eu", body: Self.lines(1...50))
         #expect(cluster.nodes[0].end(by: SIGTERM) == .exited(0))
         try cluster.nodes[0].start()
         try await cluster.waitUntilReady()
         let queue = try await queue(cluster)
         #expect((queue.head, queue.next, queue.entries) == (1, 51, 50))
-        let again = try await cluster.ask(0, "POST", "/append?region=eu", Self.lines(41...60))
+        let again = try await cluster.ask(0, "POST", "/append?region=eu", body: Self.lines(41...60))
         #expect(try again.decode([AppendReply].self).first?.accepted == 10)
     }
 
     @Test("any replica queues writes without an identity, each as a new one, also after a restart")
     func unnumbered() async throws {
         let cluster = try await NodeCluster(members: 1, replicas: 2)
-        try await cluster.ask(0, "POST", "/configure", Self.deployment)
+        try await cluster.ask(0, "POST", "/configure", body: Self.deployment)
         let body = #"{"key":"k","value":"a"}{"key":"k","kind":"delete"}"#
         for round in 0..<3 {
             for node in 0..<2 {
-                let answer = try await cluster.ask(node, "POST", "/append?region=eu", body)
+                let answer = try await cluster.ask(node, "POST", "/append?region=eu", body: body)
                 #expect(try answer.decode([AppendReply].self).first?.accepted == 2)
             }
             guard round == 1 else { continue }
@@ -56,14 +56,14 @@ struct NodeTests {
             try await cluster.waitUntilReady()
         }
         #expect(try await queue(cluster).next == 13)
-        let mixed = await NodeClient.ask(cluster.nodes[0].port, "POST", "/append?region=eu", body + Self.line(1))
+        let mixed = await NodeClient.ask(cluster.nodes[0].port, "POST", "/append?region=eu", body: body + Self.line(1))
         #expect(mixed?.status == 400)
     }
 
     @Test("the HTTP API answers with the field names that the guide documents") func names() async throws {
         let cluster = try await NodeCluster(members: 1, replicas: 1)
         func text(_ method: String, _ path: String, _ body: String = "") async throws -> String {
-            String(decoding: try await cluster.ask(0, method, path, body).body, as: UTF8.self)
+            String(decoding: try await cluster.ask(0, method, path, body: body).body, as: UTF8.self)
         }
         let configured = try await text("POST", "/configure", Self.deployment)
         #expect(configured == #"{"epoch":1,"actingPrimary":"us","events":[]}"# + "\n")
@@ -99,10 +99,11 @@ struct NodeTests {
             0,
             "POST",
             "/configure",
-            #"{"local":"us","regions":["us","eu"],"suspectAfterMs":3600000,"automaticFailover":true,"entriesMax":5,"#
+            body:
+                #"{"local":"us","regions":["us","eu"],"suspectAfterMs":3600000,"automaticFailover":true,"entriesMax":5,"#
                 + #""detectorPauseAfterMs":9000}"#
         )
-        try await cluster.ask(0, "POST", "/configure", #"{"regions":["us","eu","ap"],"bytesMax":1000000}"#)
+        try await cluster.ask(0, "POST", "/configure", body: #"{"regions":["us","eu","ap"],"bytesMax":1000000}"#)
         let settings = try await cluster.ask(0, "GET", "/configuration")
         #expect(
             String(decoding: settings.body, as: UTF8.self)
@@ -110,9 +111,9 @@ struct NodeTests {
                 + #""detectorPauseAfterMs":9000,"automaticFailover":true}"# + "\n"
         )
         let port = cluster.nodes[0].port
-        #expect(await NodeClient.ask(port, "POST", "/append?region=eu", Self.lines(1...6))?.code == "full")
+        #expect(await NodeClient.ask(port, "POST", "/append?region=eu", body: Self.lines(1...6))?.code == "full")
         // Sending the answer back as a request changes nothing.
-        let again = try await cluster.ask(0, "POST", "/configure", String(decoding: settings.body, as: UTF8.self))
+        let again = try await cluster.ask(0, "POST", "/configure", body: String(decoding: settings.body, as: UTF8.self))
         #expect(String(decoding: again.body, as: UTF8.self).contains(#""events":[]"#))
         let metrics = try await cluster.ask(0, "GET", "/metrics")
         #expect(String(decoding: metrics.body, as: UTF8.self).contains("holdfast_automatic_failover 1\n"))
@@ -122,8 +123,8 @@ struct NodeTests {
     func badRequests() async throws {
         let cluster = try await NodeCluster(members: 1, replicas: 1)
         let port = cluster.nodes[0].port
-        #expect(await NodeClient.ask(port, "POST", "/append?region=eu", Self.line(1))?.code == "notConfigured")
-        try await cluster.ask(0, "POST", "/configure", Self.deployment)
+        #expect(await NodeClient.ask(port, "POST", "/append?region=eu", body: Self.line(1))?.code == "notConfigured")
+        try await cluster.ask(0, "POST", "/configure", body: Self.deployment)
         for (method, path, body, status) in [
             ("GET", "/nothing", "", 400), ("POST", "/append", Self.line(1), 400),
             ("POST", "/append?region=eu", "{}", 400),
@@ -133,7 +134,7 @@ struct NodeTests {
             ("GET", "/state?consistency=soon", "", 400), ("GET", "/snapshots/..", "", 400),
             ("GET", "/snapshots/%2e%2e%2freplica%2fCURRENT", "", 404), ("POST", "/configure", "{]", 400),
         ] {
-            let answer = await NodeClient.ask(port, method, path, body)
+            let answer = await NodeClient.ask(port, method, path, body: body)
             #expect(answer?.status == status, "\(method) \(path) \(body)")
         }
         #expect(try await queue(cluster).next == 1)
@@ -142,14 +143,14 @@ struct NodeTests {
     @Test("a replica stops if etcd was restored from an older state, even if the log has grown, and keeps its data")
     func wentBack() async throws {
         let cluster = try await NodeCluster(members: 1, replicas: 2)
-        try await cluster.ask(0, "POST", "/configure", Self.deployment)
-        try await cluster.ask(0, "POST", "/append?region=eu", Self.lines(1...10))
+        try await cluster.ask(0, "POST", "/configure", body: Self.deployment)
+        try await cluster.ask(0, "POST", "/append?region=eu", body: Self.lines(1...10))
         cluster.etcd.stop(0)
         try cluster.etcd.saveData()
         try cluster.etcd.start(0)
         try await cluster.etcd.waitUntilHealthy()
         try await cluster.waitUntilReady()
-        try await cluster.ask(1, "POST", "/append?region=eu", Self.lines(11...20))
+        try await cluster.ask(1, "POST", "/append?region=eu", body: Self.lines(11...20))
         for node in cluster.nodes.indices { _ = try await queue(cluster, node) }
         for node in cluster.nodes { node.end(by: SIGTERM) }
         cluster.etcd.stop(0)
@@ -169,7 +170,7 @@ struct NodeTests {
         try other.start()
         try await cluster.waitUntilReady([1])
         #expect(try await queue(cluster, 1).next == 11)
-        for sequence in 101...140 { try await cluster.ask(1, "POST", "/append?region=eu", Self.line(sequence)) }
+        for sequence in 101...140 { try await cluster.ask(1, "POST", "/append?region=eu", body: Self.line(sequence)) }
         try lost.start()
         #expect(lost.ended() == .exited(1))
         #expect(lost.log.contains("logConflict") || lost.log.contains("has none there"))
@@ -179,13 +180,13 @@ struct NodeTests {
     @Test("a replica without its directory takes a snapshot from another one, even if the log keeps few entries")
     func wiped() async throws {
         let cluster = try await NodeCluster(members: 1, ["--retain-entries", "8", "--retain-bytes", "4000"])
-        try await cluster.ask(0, "POST", "/configure", Self.deployment)
+        try await cluster.ask(0, "POST", "/configure", body: Self.deployment)
         for batch in 0..<20 {
             try await cluster.ask(
                 batch % 3,
                 "POST",
                 "/append?region=eu",
-                Self.lines((batch * 20 + 1)...(batch * 20 + 20))
+                body: Self.lines((batch * 20 + 1)...(batch * 20 + 20))
             )
         }
         cluster.nodes[2].end(by: SIGKILL)
@@ -196,7 +197,7 @@ struct NodeTests {
                 batch % 2,
                 "POST",
                 "/append?region=eu",
-                Self.lines((batch * 20 + 1)...(batch * 20 + 20))
+                body: Self.lines((batch * 20 + 1)...(batch * 20 + 20))
             )
         }
         try await cluster.ask(1, "POST", "/snapshot")
@@ -220,13 +221,13 @@ struct NodeTests {
         let serving = Task { try await server.run() }
         defer { serving.cancel() }
         let cluster = try await NodeCluster(members: 1, ["--region", "eu=http://127.0.0.1:\(port)/writes"])
-        try await cluster.ask(0, "POST", "/configure", Self.deployment)
+        try await cluster.ask(0, "POST", "/configure", body: Self.deployment)
         for batch in 0..<4 {
             try await cluster.ask(
                 batch % 3,
                 "POST",
                 "/append?region=eu",
-                Self.lines((batch * 50 + 1)...(batch * 50 + 50))
+                body: Self.lines((batch * 50 + 1)...(batch * 50 + 50))
             )
             if batch < 2 {
                 // Whichever replica leads, another one continues.

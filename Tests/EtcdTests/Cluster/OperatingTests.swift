@@ -14,10 +14,10 @@ struct OperatingTests {
         #"{"origin":"us","incarnation":1,"sequence":\#(sequence),"key":"\#(key)","value":"v"}"# + "\n"
     }
 
-    private func text(_ cluster: NodeCluster, _ method: String, _ path: String, _ body: String = "") async throws
+    private func text(_ cluster: NodeCluster, _ method: String, _ path: String, body: String = "") async throws
         -> String
     {
-        String(decoding: try await cluster.ask(0, method, path, body).body, as: UTF8.self)
+        String(decoding: try await cluster.ask(0, method, path, body: body).body, as: UTF8.self)
     }
 
     /// Repeats a request until the answer meets a condition; fails after 30 seconds.
@@ -40,9 +40,9 @@ struct OperatingTests {
             replicas: 1,
             ["--region", "eu=http://127.0.0.1:\(receiver.port)/w"]
         )
-        try await cluster.ask(0, "POST", "/configure", Self.deployment)
+        try await cluster.ask(0, "POST", "/configure", body: Self.deployment)
         let writes = Self.write(1) + Self.write(2, key: "bad") + Self.write(3)
-        try await cluster.ask(0, "POST", "/append?region=eu", writes)
+        try await cluster.ask(0, "POST", "/append?region=eu", body: writes)
         _ = try await wait(cluster, "/metrics") { $0.contains(#"holdfast_replay_refused_position{region="eu"} 2"#) }
         let metrics = try await text(cluster, "GET", "/metrics")
         let count = metrics.firstMatch(of: /failed_sends_total{region="eu",reason="refused"} ([0-9]+)/)?.output.1
@@ -67,7 +67,7 @@ struct OperatingTests {
         #expect(!table.output.contains("\u{1B}"))
 
         // The command that the table suggests.
-        try await cluster.ask(0, "POST", "/replay?region=eu", #"{"attemptsMax":1,"exhausted":"park"}"#)
+        try await cluster.ask(0, "POST", "/replay?region=eu", body: #"{"attemptsMax":1,"exhausted":"park"}"#)
         let letters = try await wait(cluster, "/dlq?region=eu") { !$0.isEmpty }
         #expect(letters.hasPrefix(#"{"region":"eu","position":2,"cause":"attempts","#))
         #expect(!letters.contains("valueBase64"))
@@ -95,9 +95,14 @@ struct OperatingTests {
             replicas: 1,
             ["--region", "eu=http://127.0.0.1:\(receiver.port)/w"]
         )
-        try await cluster.ask(0, "POST", "/configure", Self.deployment)
-        try await cluster.ask(0, "POST", "/replay?region=eu", #"{"attemptsMax":1,"exhausted":"parkKey"}"#)
-        try await cluster.ask(0, "POST", "/append?region=eu", Self.write(1, key: "bad") + Self.write(2, key: "bad"))
+        try await cluster.ask(0, "POST", "/configure", body: Self.deployment)
+        try await cluster.ask(0, "POST", "/replay?region=eu", body: #"{"attemptsMax":1,"exhausted":"parkKey"}"#)
+        try await cluster.ask(
+            0,
+            "POST",
+            "/append?region=eu",
+            body: Self.write(1, key: "bad") + Self.write(2, key: "bad")
+        )
         _ = try await wait(cluster, "/dlq?region=eu") { $0.split(separator: "\n").count == 2 }
         let port = cluster.nodes[0].port
         // A retry of one dead letter is refused. The key's other dead letter would park it again, in another order.
@@ -114,9 +119,9 @@ struct OperatingTests {
 
     @Test("a replay request changes only the settings that it names") func replaySettings() async throws {
         let cluster = try await NodeCluster(members: 1, replicas: 1)
-        try await cluster.ask(0, "POST", "/configure", Self.deployment)
-        try await cluster.ask(0, "POST", "/replay?region=eu", #"{"rate":500,"timeoutMs":2000,"attemptsMax":3}"#)
-        let changed = try await text(cluster, "POST", "/replay?region=eu", #"{"rate":null,"exhausted":"park"}"#)
+        try await cluster.ask(0, "POST", "/configure", body: Self.deployment)
+        try await cluster.ask(0, "POST", "/replay?region=eu", body: #"{"rate":500,"timeoutMs":2000,"attemptsMax":3}"#)
+        let changed = try await text(cluster, "POST", "/replay?region=eu", body: #"{"rate":null,"exhausted":"park"}"#)
         let expected =
             #"{"region":"eu","batchEntries":256,"batchBytes":1048576,"rate":null,"bytesRate":null,"timeoutMs":2000,"#
             + #""attemptsMax":3,"exhausted":"park","backoffBaseMs":100,"backoffMaxMs":30000}"# + "\n"
@@ -126,11 +131,11 @@ struct OperatingTests {
             "", "[]", #"{"attemptsMax":0}"#, #"{"batchEntries":1e9}"#, #"{"timeoutMs":"soon"}"#, #"{"exhausted":"no"}"#,
             #"{"speed":1}"#, #"{"backoffBaseMs":60000}"#,
         ] {
-            #expect(await NodeClient.ask(port, "POST", "/replay?region=eu", body)?.status == 400, "\(body)")
+            #expect(await NodeClient.ask(port, "POST", "/replay?region=eu", body: body)?.status == 400, "\(body)")
         }
-        #expect(await NodeClient.ask(port, "POST", "/replay?region=xx", "{}")?.status == 404)
+        #expect(await NodeClient.ask(port, "POST", "/replay?region=xx", body: "{}")?.status == 404)
         // Sending the answer back as a request changes nothing.
-        #expect(try await text(cluster, "POST", "/replay?region=eu", expected) == expected)
+        #expect(try await text(cluster, "POST", "/replay?region=eu", body: expected) == expected)
         #expect(try await text(cluster, "GET", "/replay?region=eu") == expected)
     }
 
@@ -151,7 +156,7 @@ struct OperatingTests {
         }
         var (status, answer) = try await ready()
         #expect((status, answer.ready, answer.reason) == (503, false, "notConfigured"))
-        try await cluster.ask(0, "POST", "/configure", Self.deployment)
+        try await cluster.ask(0, "POST", "/configure", body: Self.deployment)
         (status, answer) = try await ready()
         #expect((status, answer.ready, answer.reason) == (200, true, nil))
         let last = try #require(answer.lastIndex)
@@ -168,7 +173,7 @@ struct OperatingTests {
     @Test("a replica that needs a snapshot reports it, with its applied index") func needsSnapshot() async throws {
         let arguments = ["--retain-entries", "8", "--retain-bytes", "4000"]
         let cluster = try await NodeCluster(members: 1, replicas: 2, arguments)
-        try await cluster.ask(0, "POST", "/configure", Self.deployment)
+        try await cluster.ask(0, "POST", "/configure", body: Self.deployment)
         cluster.nodes[1].end(by: SIGKILL)
         try cluster.nodes[1].wipe()
         var sequence = 0
@@ -176,7 +181,7 @@ struct OperatingTests {
         while (try? await cluster.etcd.control(["get", "holdfast/head", "--rev", "2"])) != nil {
             for _ in 0..<10 {
                 sequence += 1
-                try await cluster.ask(0, "POST", "/append?region=eu", Self.write(sequence))
+                try await cluster.ask(0, "POST", "/append?region=eu", body: Self.write(sequence))
             }
             try await cluster.ask(0, "POST", "/snapshot")
         }
@@ -220,13 +225,13 @@ struct OperatingTests {
         cluster.nodes[0].end(by: SIGKILL)
         try cluster.nodes[0].start()
         try await cluster.waitUntilReady()
-        try await cluster.ask(0, "POST", "/configure", Self.deployment)
+        try await cluster.ask(0, "POST", "/configure", body: Self.deployment)
     }
 
     @Test("the metrics count failovers by reason, and show the leader and each replica's lag")
     func metrics() async throws {
         let cluster = try await NodeCluster(members: 1, replicas: 2)
-        try await cluster.ask(0, "POST", "/configure", Self.deployment)
+        try await cluster.ask(0, "POST", "/configure", body: Self.deployment)
         try await cluster.ask(0, "POST", "/switchover?region=eu")
         try await cluster.ask(0, "POST", "/fail?region=eu")
         // Replicas accept commands before the election has ended, and before each has reported its progress.
@@ -241,7 +246,7 @@ struct OperatingTests {
         // us leads, and sends no heartbeats. The leading replica counts the failovers that it decides by itself.
         try await cluster.ask(0, "POST", "/heartbeat?region=eu")
         try await cluster.ask(0, "POST", "/readmit?region=eu")
-        try await cluster.ask(0, "POST", "/configure", #"{"suspectAfterMs":1000,"automaticFailover":true}"#)
+        try await cluster.ask(0, "POST", "/configure", body: #"{"suspectAfterMs":1000,"automaticFailover":true}"#)
         var count = 0
         let begun = ContinuousClock.now
         while count == 0, ContinuousClock.now - begun < .seconds(30) {

@@ -18,7 +18,7 @@ struct ProxyRestartTests {
     )
     func restarts(kind: EtcdProxy.Kind) async throws {
         let cluster = try await NodeCluster(members: 1, proxy: kind, ["--shutdown-delay", "0"])
-        try await cluster.ask(0, "POST", "/configure", #"{"local":"us","regions":["us","eu"]}"#)
+        try await cluster.ask(0, "POST", "/configure", body: #"{"local":"us","regions":["us","eu"]}"#)
         var acknowledged: [String] = []
         for round in 0..<Rounds.count(1, thorough: 6) {
             let survivor = round % 3
@@ -52,9 +52,14 @@ struct ProxyRestartTests {
                     for key in keys {
                         // Concurrent appends share entries, whereas each of these changes takes one.
                         for _ in 0..<10 {
-                            try await cluster.ask(node, "POST", "/limits?region=eu", #"{"entries":9999}"#)
+                            try await cluster.ask(node, "POST", "/limits?region=eu", body: #"{"entries":9999}"#)
                         }
-                        try await cluster.ask(node, "POST", "/append?region=eu", #"{"key":"\#(key)","value":"v"}"#)
+                        try await cluster.ask(
+                            node,
+                            "POST",
+                            "/append?region=eu",
+                            body: #"{"key":"\#(key)","value":"v"}"#
+                        )
                     }
                     return keys
                 }

@@ -16,7 +16,7 @@ import Testing
             0,
             "POST",
             "/configure",
-            #"{"local":"us","regions":["us","eu","ap"],"suspectAfterMs":3600000}"#
+            body: #"{"local":"us","regions":["us","eu","ap"],"suspectAfterMs":3600000}"#
         )
         let path = cluster.nodes[1].path
         @discardableResult func run(_ command: String, input: String? = nil, status: Int32 = 0) async throws -> String {

@@ -36,12 +36,12 @@ final class History: Sendable {
 
     /// Adds a call that has returned, even if its outcome is unknown.
     func add<Call, Outcome>(
-        _ list: any WritableKeyPath<Content, [Operation<Call, Outcome>]> & Sendable,
-        _ client: Int,
-        _ call: Call,
-        _ outcome: Outcome?,
-        _ invoked: UInt64,
-        _ returned: UInt64
+        to list: any WritableKeyPath<Content, [Operation<Call, Outcome>]> & Sendable,
+        client: Int,
+        call: Call,
+        outcome: Outcome?,
+        invoked: UInt64,
+        returned: UInt64
     ) {
         let operation = Operation(
             client: client,
@@ -178,9 +178,9 @@ struct Caller: Sendable {
     init(
         _ number: Int,
         of client: Client,
-        _ cluster: NodeCluster,
-        _ history: History,
-        _ ending: Ending,
+        cluster: NodeCluster,
+        history: History,
+        ending: Ending,
         seed: UInt64
     ) {
         self.number = number
@@ -195,7 +195,7 @@ struct Caller: Sendable {
 
     private mutating func ask(_ method: String, _ path: String, _ body: String = "") async -> Answer? {
         let node = cluster.nodes.randomElement(using: &random) ?? cluster.nodes[0]
-        return await NodeClient.ask(node.port, method, path, body)
+        return await NodeClient.ask(node.port, method, path, body: body)
     }
 
     mutating func run() async {
@@ -227,7 +227,14 @@ struct Caller: Sendable {
                         accepted: reply.accepted,
                         duplicates: reply.duplicates
                     )
-                    return history.add(\.queues, number, .append(writes, to: region), outcome, invoked, returned)
+                    return history.add(
+                        to: \.queues,
+                        client: number,
+                        call: .append(writes, to: region),
+                        outcome: outcome,
+                        invoked: invoked,
+                        returned: returned
+                    )
                 }
                 // An earlier attempt appended the writes: the end of the test finds their positions.
                 return history.add(
@@ -243,7 +250,16 @@ struct Caller: Sendable {
             let isRefusal = answer?.code.map(Self.nothing.contains) ?? false
             mayBeThere = mayBeThere || !isRefusal
             guard !ending.hasBegun, isRefusal || Bool.random(using: &random) else {
-                if mayBeThere { history.add(\.queues, number, .append(writes, to: region), nil, invoked, returned) }
+                if mayBeThere {
+                    history.add(
+                        to: \.queues,
+                        client: number,
+                        call: .append(writes, to: region),
+                        outcome: nil,
+                        invoked: invoked,
+                        returned: returned
+                    )
+                }
                 return
             }
             try? await Task.sleep(for: .milliseconds(50))
@@ -257,10 +273,24 @@ struct Caller: Sendable {
         else { return }
         let returned = now
         lead = (state.epoch, state.actingPrimary.region)
-        history.add(\.lead, number, .read, .lead(epoch: lead.epoch, primary: lead.primary), invoked, returned)
+        history.add(
+            to: \.lead,
+            client: number,
+            call: .read,
+            outcome: .lead(epoch: lead.epoch, primary: lead.primary),
+            invoked: invoked,
+            returned: returned
+        )
         for queue in state.regions where Self.targets.contains(queue.region.region) {
             let outcome = QueueModel.Outcome.statistics(head: queue.head, next: queue.next, entries: queue.entries)
-            history.add(\.queues, number, .read(queue.region.region), outcome, invoked, returned)
+            history.add(
+                to: \.queues,
+                client: number,
+                call: .read(queue.region.region),
+                outcome: outcome,
+                invoked: invoked,
+                returned: returned
+            )
         }
     }
 
@@ -277,7 +307,14 @@ struct Caller: Sendable {
         if let code = taken?.code, Self.nothing.contains(code) { return }
         let reply = taken?.status == 200 ? try? taken?.decode(AcknowledgeReply.self) : nil
         let outcome = reply.map { QueueModel.Outcome.acknowledged($0.acknowledged, remaining: $0.remaining) }
-        history.add(\.queues, number, .acknowledge(region, through: through), outcome, invoked, now)
+        history.add(
+            to: \.queues,
+            client: number,
+            call: .acknowledge(region, through: through),
+            outcome: outcome,
+            invoked: invoked,
+            returned: now
+        )
     }
 
     /// Fails over to another region, and readmits the previous one.
@@ -299,7 +336,14 @@ struct Caller: Sendable {
             default: break
             }
         }
-        history.add(\.lead, number, .promote(awayFrom: failed, ifEpoch: epoch), outcome, invoked, returned)
+        history.add(
+            to: \.lead,
+            client: number,
+            call: .promote(awayFrom: failed, ifEpoch: epoch),
+            outcome: outcome,
+            invoked: invoked,
+            returned: returned
+        )
         _ = await ask("POST", "/heartbeat?region=\(failed)")
         _ = await ask("POST", "/readmit?region=\(failed)&force=true")
         await read()

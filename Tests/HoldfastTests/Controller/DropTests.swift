@@ -99,7 +99,7 @@ import Testing
                 oldest: now - Int64(clamping: limits.ageMaxMilliseconds ?? UInt64(Int64.max))
             )
             let expected = bounds.head(blocks, from: head, next: next)
-            let told = try await estimate(controller, limits, total, count, stored)
+            let told = try await estimate(controller, limits: limits, total: total, count: count, stored: stored)
             let receipt = try await controller.append(writes, to: region)
             #expect(receipt.dropped == expected - head, "seed \(seed), step \(step)")
             #expect(receipt.dropped == told, "seed \(seed), step \(step)")
@@ -121,10 +121,10 @@ import Testing
     /// The number of entries that would be dropped under limits that leave room for a call.
     private func estimate(
         _ controller: RegionFailoverController,
-        _ limits: QueueLimits,
-        _ total: TotalLimits,
-        _ count: UInt64,
-        _ stored: UInt64
+        limits: QueueLimits,
+        total: TotalLimits,
+        count: UInt64,
+        stored: UInt64
     ) async throws -> UInt64 {
         var (limits, total) = (limits, total)
         limits.entriesMax? -= count

@@ -16,9 +16,9 @@ private struct Planted: Sendable, CustomTestStringConvertible {
 
     init(
         _ name: String,
-        _ kind: ConservationViolation.Kind,
-        _ text: String,
-        _ plant: @escaping @Sendable (inout ConservationOracle, inout QueueContents) -> Void
+        kind: ConservationViolation.Kind,
+        text: String,
+        plant: @escaping @Sendable (inout ConservationOracle, inout QueueContents) -> Void
     ) {
         (testDescription, self.kind, self.text, self.plant) = (name, kind, text, plant)
     }
@@ -29,49 +29,62 @@ private struct Planted: Sendable, CustomTestStringConvertible {
         _ name: String,
         _ change: @escaping @Sendable (inout QueueStatistics) -> Void
     ) -> Planted {
-        Planted("the counter '\(name)' is off by one", .counter, name) { change(&$1.statistics) }
+        Planted("the counter '\(name)' is off by one", kind: .counter, text: name) { change(&$1.statistics) }
     }
 
     /// The changes to a store of 101 writes, of which 20 were received, 10 drained and 6 dropped.
     static let all: [Planted] = [
-        Planted("an acknowledged write is missing in the queue", .missing, "not in the queue") {
+        Planted("an acknowledged write is missing in the queue", kind: .missing, text: "not in the queue") {
             $1.entries.remove(at: 30)
         },
-        Planted("the queue ends before an acknowledged write", .missing, "the queue ends at position 100") {
+        Planted("the queue ends before an acknowledged write", kind: .missing, text: "the queue ends at position 100") {
             $1.entries.removeLast()
             $1.statistics.nextPosition -= 1
             $1.statistics.entries -= 1
             $1.statistics.accepted -= 1
         },
-        Planted("writes left that nobody has received", .missing, "its append had returned, and nobody has received it")
-        {
+        Planted(
+            "writes left that nobody has received",
+            kind: .missing,
+            text: "its append had returned, and nobody has received it"
+        ) {
             $1.entries.removeFirst(12)
             $1.statistics.headPosition += 12
             $1.statistics.entries -= 12
             $1.statistics.acknowledged += 12
         },
-        Planted("the ledger says that a write was damaged", .missing, "damaged") {
+        Planted("the ledger says that a write was damaged", kind: .missing, text: "damaged") {
             $1.departures.append(.init(reason: "damaged", positions: 40...40, entries: 1))
         },
-        Planted("a byte of a queued write is changed", .changed, "other bytes") { $1.entries[20].write.key[0] ^= 1 },
-        Planted("a byte of a received write is changed", .changed, "other bytes") {
+        Planted("a byte of a queued write is changed", kind: .changed, text: "other bytes") {
+            $1.entries[20].write.key[0] ^= 1
+        },
+        Planted("a byte of a received write is changed", kind: .changed, text: "other bytes") {
             var entry = $1.entries[10]
             entry.write.clock.append(0)
             $0.received([entry], from: region)
         },
-        Planted("two queued writes are swapped", .outOfOrder, "was appended") {
+        Planted("two queued writes are swapped", kind: .outOfOrder, text: "was appended") {
             ($1.entries[30].write, $1.entries[31].write) = ($1.entries[31].write, $1.entries[30].write)
         },
-        Planted("two writes are received in the wrong order", .outOfOrder, "for the first time after position") {
+        Planted(
+            "two writes are received in the wrong order",
+            kind: .outOfOrder,
+            text: "for the first time after position"
+        ) {
             $0.received([$1.entries[11]], from: region)
             $0.received([$1.entries[10]], from: region)
         },
-        Planted("a write is received at another one's position", .outOfOrder, "was appended") {
+        Planted("a write is received at another one's position", kind: .outOfOrder, text: "was appended") {
             var entry = $1.entries[10]
             entry.write = $1.entries[11].write
             $0.received([entry], from: region)
         },
-        Planted("a later call gets a lower position", .outOfOrder, "was issued after an append up to position 110") {
+        Planted(
+            "a later call gets a lower position",
+            kind: .outOfOrder,
+            text: "was issued after an append up to position 110"
+        ) {
             oracle,
             _ in
             for position in [110, 105] as [UInt64] {
@@ -79,7 +92,11 @@ private struct Planted: Sendable, CustomTestStringConvertible {
                 oracle.apply(.answered(call: call.number, region: region, first: position, duplicates: []))
             }
         },
-        Planted("a later call that nobody has heard of is queued before", .outOfOrder, "was issued after an append") {
+        Planted(
+            "a later call that nobody has heard of is queued before",
+            kind: .outOfOrder,
+            text: "was issued after an append"
+        ) {
             let early = $0.issue(1, to: [region])
             $0.apply(.answered(call: early.number, region: region, first: 103, duplicates: []))
             let late = $0.issue(1, to: [region])
@@ -91,19 +108,19 @@ private struct Planted: Sendable, CustomTestStringConvertible {
             $1.statistics.entries += 2
             $1.statistics.accepted += 2
         },
-        Planted("an acknowledged batch is received again", .doubled, "after everything up to it had left") {
+        Planted("an acknowledged batch is received again", kind: .doubled, text: "after everything up to it had left") {
             oracle,
             _ in
             let write = WriteSource(seed: 5, origin: "oracle", incarnation: 1).write(3)
             let entry = QueueEntry(position: 3, enqueuedAt: Timestamp(milliseconds: 0), write: write)
             oracle.received([entry], from: region)
         },
-        Planted("a batch comes again that is beyond the window", .doubled, "at most 10 can be in flight") {
+        Planted("a batch comes again that is beyond the window", kind: .doubled, text: "at most 10 can be in flight") {
             $0.received(Array($1.entries[0..<10]), from: region)
             $0.received(Array($1.entries[10..<20]), from: region)
             $0.received([$1.entries[5]], from: region)
         },
-        Planted("a write is queued twice", .doubled, "is already at position") {
+        Planted("a write is queued twice", kind: .doubled, text: "is already at position") {
             var entry = $1.entries[40]
             entry.position = $1.statistics.nextPosition
             $1.entries.append(entry)
@@ -111,19 +128,19 @@ private struct Planted: Sendable, CustomTestStringConvertible {
             $1.statistics.entries += 1
             $1.statistics.accepted += 1
         },
-        Planted("what was acknowledged is queued again", .doubled, "had left") {
+        Planted("what was acknowledged is queued again", kind: .doubled, text: "had left") {
             $1.statistics.headPosition = 20
             $1.statistics.entries += 16
         },
-        Planted("a write appears that was never issued", .notIssued, "was never issued for") {
+        Planted("a write appears that was never issued", kind: .notIssued, text: "was never issued for") {
             $1.entries[50].write.sequence = 5_000
         },
-        Planted("a write of another origin is received", .notIssued, "was never issued for") {
+        Planted("a write of another origin is received", kind: .notIssued, text: "was never issued for") {
             var entry = $1.entries[10]
             entry.write.origin = "elsewhere"
             $0.received([entry], from: region)
         },
-        Planted("the region is not there", .missing, "not in the store") { oracle, contents in
+        Planted("the region is not there", kind: .missing, text: "not in the store") { oracle, contents in
             _ = oracle.violations(in: [:])
         },
         counter("accepted") { $0.accepted += 1 }, counter("queued") { $0.entries += 1 },

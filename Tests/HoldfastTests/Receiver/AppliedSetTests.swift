@@ -75,7 +75,7 @@ import Testing
             (applied, model) = (next, nextModel)
             #expect(rows.all.sorted { $0.key < $1.key } == applied.rows, comment)
             if Int.random(in: 0..<4, using: &random) == 0 { applied = try AppliedSet(rows.all) }
-            try checkOneOrigin(rows, model, &random, comment)
+            try checkOneOrigin(rows, model: model, using: &random, comment: comment)
         }
         let runs = model.filter { identity in
             identity.sequence == 0
@@ -93,9 +93,9 @@ import Testing
     /// Checks a set that was loaded for one origin: it knows everything about this origin, and nothing about others.
     private func checkOneOrigin(
         _ rows: Rows,
-        _ model: Set<WriteIdentity>,
-        _ random: inout SplitMix64,
-        _ comment: Comment
+        model: Set<WriteIdentity>,
+        using random: inout SplitMix64,
+        comment: Comment
     ) throws {
         let origin = Self.origins.randomElement(using: &random) ?? "us"
         var one = try AppliedSet(rows.all.filter { $0.key.origin == origin }, of: [origin])

@@ -22,13 +22,13 @@ private struct Breach: Sendable, CustomTestStringConvertible {
     /// Changes a row's fields; those of a missing row are empty.
     var change: @Sendable (inout [UInt8]) -> Void
 
-    init(_ name: String, _ table: Table, _ key: [UInt8], _ change: @escaping @Sendable (inout [UInt8]) -> Void) {
+    init(_ name: String, table: Table, key: [UInt8], change: @escaping @Sendable (inout [UInt8]) -> Void) {
         (testDescription, self.table, self.key, self.change) = (name, table, key, change)
     }
 
     /// Creates a change that sets one byte of the fields.
     init(_ name: String, _ table: Table, _ key: [UInt8], at offset: Int, is byte: UInt8) {
-        self.init(name, table, key) { $0[offset] = byte }
+        self.init(name, table: table, key: key) { $0[offset] = byte }
     }
 }
 
@@ -47,8 +47,8 @@ private let breaches: [Breach] = {
         ("a range of what was seen", .seen(2), Key.seenRange("us-east-1", incarnation: 0, first: 1)),
     ]
     for (name, table, key) in rows {
-        all.append(Breach("\(name) has a byte too many", table, key) { $0.append(0) })
-        all.append(Breach("\(name) lacks its last byte", table, key) { $0.removeLast() })
+        all.append(Breach("\(name) has a byte too many", table: table, key: key) { $0.append(0) })
+        all.append(Breach("\(name) lacks its last byte", table: table, key: key) { $0.removeLast() })
     }
     // Numbers without their flag, in each row that has flags.
     for (name, offset) in [("the end of a pause", 145), ("entriesMax", 153), ("bytesMax", 161), ("ageMax", 169)] {
@@ -56,11 +56,11 @@ private let breaches: [Breach] = {
     }
     all += [
         Breach("the share has no flag", .regions, Key.region(eu), at: 170, is: 1),
-        Breach("a region that is not paused has a reason", .regions, Key.region(eu)) { fields in
+        Breach("a region that is not paused has a reason", table: .regions, key: Key.region(eu)) { fields in
             fields[173] = 1
             fields.append(65)
         },
-        Breach("a reason is no text", .regions, Key.region(ap)) { $0[174] = 0xFF },
+        Breach("a reason is no text", table: .regions, key: Key.region(ap)) { $0[174] = 0xFF },
         Breach("a total limit has no flag", .controller, machine(.limits), at: 16, is: 1),
         Breach("a rate has no flag", .controller, Key.replaySettings(eu), at: 12, is: 1),
         Breach("the detector's last run has no flag", .controller, machine(.time), at: 8, is: 0),
@@ -68,31 +68,39 @@ private let breaches: [Breach] = {
         Breach("a role is unknown", .controller, Key.controllerRegion(eu), at: 0, is: 4),
         Breach("the epoch is 0", .controller, machine(.epoch), at: 7, is: 0),
         Breach("the history ends too early", .controller, machine(.events), at: 7, is: 99),
-        Breach("an event has an epoch that its kind has not", .history, Key.number(2)) { $0[$0.count - 34] = 1 },
-        Breach("an event of a region names none", .history, Key.number(2)) { fields in
+        Breach("an event has an epoch that its kind has not", table: .history, key: Key.number(2)) {
+            $0[$0.count - 34] = 1
+        },
+        Breach("an event of a region names none", table: .history, key: Key.number(2)) { fields in
             fields.removeSubrange(11..<(12 + Int(fields[11])))
             fields[10] = 0
         },
-        Breach("the controller has a row of another region", .controller, Key.controllerRegion("mars")) {
+        Breach("the controller has a row of another region", table: .controller, key: Key.controllerRegion("mars")) {
             $0 = ControllerRows.region(.secondary, .healthy, lastSeen: Timestamp(milliseconds: 0))
         },
-        Breach("the controller has a row of another name", .controller, Key.text("mother")) { $0 = [1] },
+        Breach("the controller has a row of another name", table: .controller, key: Key.text("mother")) { $0 = [1] },
         Breach("a dropped range has an anchor", .lost, Key.lost(ap, queue: 3, first: 2, last: 3), at: 40, is: 1),
-        Breach("a lost range is beyond the queue", .lost, Key.lost(eu, queue: 2, first: 90, last: 90)) {
+        Breach("a lost range is beyond the queue", table: .lost, key: Key.lost(eu, queue: 2, first: 90, last: 90)) {
             $0 = LostRow(reason: .discarded, at: .init(milliseconds: 0), entries: 0, rawBytes: 0, anchor: .zero)
                 .encoded()
         },
-        Breach("a lost range is of another region's queue", .lost, Key.lost(eu, queue: 3, first: 1, last: 1)) {
+        Breach(
+            "a lost range is of another region's queue",
+            table: .lost,
+            key: Key.lost(eu, queue: 3, first: 1, last: 1)
+        ) {
             $0 = LostRow(reason: .discarded, at: .init(milliseconds: 0), entries: 0, rawBytes: 0, anchor: .zero)
                 .encoded()
         },
         Breach("a dead letter of a key was sent", .dead(3), Key.number(1), at: 0, is: 2),
         Breach("the next queue has a number that is used", .superblock, Key.text("queues"), at: 3, is: 2),
-        Breach("there is a log's row and no log", .raft, RaftRows.appliedKey) { $0 = RaftRows.Applied().encoded() },
-        Breach("two ranges touch", .seen(2), Key.seenRange("us-east-1", incarnation: 0, first: 2)) {
+        Breach("there is a log's row and no log", table: .raft, key: RaftRows.appliedKey) {
+            $0 = RaftRows.Applied().encoded()
+        },
+        Breach("two ranges touch", table: .seen(2), key: Key.seenRange("us-east-1", incarnation: 0, first: 2)) {
             $0 = SeenRow.last(2)
         },
-        Breach("a dictionary has copies that differ", .dictionaries, DictionaryRow.key(1, copy: 1)) {
+        Breach("a dictionary has copies that differ", table: .dictionaries, key: DictionaryRow.key(1, copy: 1)) {
             $0 = Array("another one".utf8)
         },
         Breach("a flag is unknown", .regions, Key.region(eu), at: 1, is: 0x80),

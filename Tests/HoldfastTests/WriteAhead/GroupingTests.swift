@@ -57,9 +57,9 @@ import HoldfastGRDB
             Self.note("(SELECT count(*) FROM search('moby'))"),
         ]
         try await check(
-            seed,
-            schema,
-            idioms,
+            seed: seed,
+            schema: schema,
+            idioms: idioms,
             own: Self.note("(SELECT * FROM own) || (SELECT * FROM pragma_legacy_alter_table)")
         ) { name in
             var configuration = Configuration()
@@ -120,7 +120,7 @@ import HoldfastGRDB
             "current_setting('TimeZone') || (SELECT max(region) FROM home)"
             + (table.isEmpty ? "" : " || (SELECT count(*) FROM own)")
         let own = table + "INSERT INTO home DEFAULT VALUES ;; EXECUTE own ;; " + Self.note(value)
-        try await check(seed, schema, idioms, own: own) { name in
+        try await check(seed: seed, schema: schema, idioms: idioms, own: own) { name in
             let database = try #require(places.first { $0.0 == name }).1
             try database.reconnect()
             for statement in ["SET TimeZone = 'Asia/Tokyo'", "SET app.region = 'here'", "PREPARE own AS SELECT 1"] {
@@ -141,7 +141,7 @@ import HoldfastGRDB
     /// Applies a random log with a new connection for each write, and again in groups on one connection.
     ///
     /// `own`: A write that fails if the reset has removed the session state that `connect` sets up.
-    private func check(_ seed: UInt64, _ schema: String, _ idioms: [String], own: String, _ connect: Connect)
+    private func check(seed: UInt64, schema: String, idioms: [String], own: String, connect: Connect)
         async throws
     {
         var random = SplitMix64(seed: seed)

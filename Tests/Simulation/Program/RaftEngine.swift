@@ -24,7 +24,7 @@ final class RaftEngine: @unchecked Sendable {
         /// A deposed leader believes until this time that it still leads.
         var leadsUntil: Int64 = 0
 
-        init(_ number: Int, _ plug: RaftPlug, _ endpoint: Endpoint, _ directory: String) {
+        init(number: Int, plug: RaftPlug, endpoint: Endpoint, directory: String) {
             self.number = number
             self.plug = plug
             self.endpoint = endpoint
@@ -63,7 +63,7 @@ final class RaftEngine: @unchecked Sendable {
     ///
     /// `directory` has its snapshot.
     func start(_ number: Int, _ plug: RaftPlug, at endpoint: Endpoint, in directory: String) throws(HoldfastError) {
-        let node = Node(number, plug, endpoint, directory)
+        let node = Node(number: number, plug: plug, endpoint: endpoint, directory: directory)
         if let index = snapshots[number] {
             try plug.restore(from: node.snapshotPath(index))
             node.delivered = index
