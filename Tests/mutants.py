@@ -860,8 +860,8 @@ MUTANTS = [
     (
         "R4: a transaction without entries does not append",
         WAL + "WALWriter.swift",
-        "try await transaction.save(applied)",
-        "@\nif ON, entries.isEmpty { return results }",
+        "var append = WALCommand.Append(",
+        "if ON, entries.isEmpty { return results }\n@",
         "WALWriteTests/formerPrimary",
     ),
     (
@@ -1129,8 +1129,8 @@ MUTANTS = [
     (
         "a stuck region is promoted",
         "Sources/Holdfast/Commands/FailoverCommand+Execute.swift",
-        "isStuck = WALState.isStuck(",
-        "isStuck = try !ON && WALState.isStuck(",
+        "pending[region]?.isStuck =",
+        "if ON { continue }\n@",
         "WALFitnessTests/stuck",
     ),
     (
