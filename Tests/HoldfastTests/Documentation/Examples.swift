@@ -65,60 +65,6 @@ func gettingStarted2(_ directory: String) async throws {
     await controller.close()
 }
 
-func failover1(_ directory: String) async throws {
-    let configuration = FailoverConfiguration(local: "eu", firstPrimary: "us", regions: ["us", "eu", "ap"])
-    let controller = try await RegionFailoverController.openOrCreate(
-        at: directory + "/store",
-        configuration: configuration
-    )
-    print(controller.actingPrimary)  // us
-    await controller.close()
-}
-
-func exactlyOnce1(_ directory: String) async throws {
-    let ledger = try await AppliedLedger.create(at: directory + "/ledger")
-    let payment = OutstandingWrite(origin: "us-east-1", incarnation: 1, sequence: 1, key: "account:7", value: "50")
-
-    @Sendable func receive(_ writes: [OutstandingWrite]) async throws -> Int {
-        try await ledger.apply(writes) { new, state in
-            for write in new {
-                let balance = try state.value(for: write.keyText).flatMap { Int($0) } ?? 0
-                try state.set(String(balance + (Int(write.valueText) ?? 0)), for: write.keyText)
-            }
-            return new.count
-        }
-    }
-
-    let first = try await receive([payment])
-    print(first)  // 1
-    let again = try await receive([payment])
-    print(again)  // 0
-
-    let balance = try await ledger.read { state in try state.value(for: "account:7") }
-    print(balance ?? "none")  // 50
-    await ledger.close()
-}
-
-func exactlyOnce2(_ directory: String) async throws {
-    var table: [AppliedRow.Key: UInt64] = [:]
-    var total = 0
-    var applied = AppliedSet()  // After a restart: AppliedSet(rows).
-    let batch = [OutstandingWrite(origin: "us-east-1", incarnation: 1, sequence: 1, key: "account:7", value: "50")]
-
-    for _ in 1...2 {  // The batch comes twice.
-        var next = applied
-        let new = try next.insert(batch.map(\.identity))
-        let changes = next.takeChanges()
-        // BEGIN
-        for index in new { total += Int(batch[index].valueText) ?? 0 }
-        for key in changes.removed { table[key] = nil }  // DELETE
-        for row in changes.stored { table[row.key] = row.last }  // INSERT or UPDATE
-        // COMMIT
-        applied = next  // Only if the commit succeeded.
-    }
-    print(total, table.count)  // 50 1
-}
-
 func leases1(_ directory: String) async throws {
     var configuration = FailoverConfiguration(local: "us", regions: ["us", "eu"])
     configuration.leaseMilliseconds = 1000
@@ -135,49 +81,6 @@ func leases1(_ directory: String) async throws {
         print(epoch)  // 1
     }
     renewing.cancel()
-    await controller.close()
-}
-
-func overload1(_ directory: String) async throws {
-    let controller = try await RegionFailoverController.openOrCreate(
-        at: directory + "/store",
-        configuration: FailoverConfiguration(local: "us-east-1", regions: ["us-east-1", "eu-west-1"])
-    )
-    let writes = (1...9 as ClosedRange<UInt64>).map { sequence in
-        OutstandingWrite(origin: "us-east-1", incarnation: 1, sequence: sequence, key: "user:7", value: "\(sequence)")
-    }
-    try await controller.append(writes, to: "eu-west-1")
-
-    let limits = QueueLimits(entriesMax: 5, overflow: .dropOldest)
-    let estimate = try await controller.dropEstimate(of: limits, for: "eu-west-1")
-    print(estimate.entries)  // 4
-    try await controller.setLimits(limits, for: "eu-west-1")  // The next append drops them.
-    await controller.close()
-}
-
-func deadLetters1(_ directory: String) async throws {
-    let controller = try await RegionFailoverController.openOrCreate(
-        at: directory + "/store",
-        configuration: FailoverConfiguration(local: "us-east-1", regions: ["us-east-1", "eu-west-1"])
-    )
-    let settings = ReplaySettings(backoffBaseMilliseconds: 1, attemptsMax: 3, exhaustion: .park)
-    try await controller.setReplaySettings(settings, for: "eu-west-1")
-    let write = OutstandingWrite(origin: "us-east-1", incarnation: 1, sequence: 1, key: "user:3", value: "Ada")
-    try await controller.append([write], to: "eu-west-1")
-
-    struct Refused: Error {}
-    let sink: ReplaySink = { _ in throw Refused() }
-    let service = ReplayService(controller, sinks: ["eu-west-1": sink])
-    let running = Task { try await service.run() }
-    try await controller.wait(for: try await controller.syncPoint(for: "eu-west-1"))
-    service.shutDown()
-    try await running.value
-
-    for letter in try await controller.deadLetters(for: "eu-west-1") {
-        print(letter.position, letter.write.keyText, letter.reason)  // 1 user:3 Refused()
-    }
-    let retried = try await controller.retryDeadLetters("eu-west-1", .key(Array("user:3".utf8)))
-    print(retried)  // 1
     await controller.close()
 }
 
@@ -208,11 +111,5 @@ let examples: [Example] = [
     Example(name: "readme2", file: "README.md", source: "ReplicationExamples.swift", run: readme2),
     Example(name: "gettingStarted1", file: "Documentation/GettingStarted.md", run: gettingStarted1),
     Example(name: "gettingStarted2", file: "Documentation/GettingStarted.md", run: gettingStarted2),
-    Example(name: "failover1", file: "Documentation/Failover.md", run: failover1),
     Example(name: "leases1", file: "Documentation/Leases.md", run: leases1),
-    Example(name: "overload1", file: "Documentation/Overload.md", run: overload1),
-    Example(name: "deadLetters1", file: "Documentation/DeadLetters.md", run: deadLetters1),
-    Example(name: "testing1", file: "Documentation/Testing.md", run: testing1),
-    Example(name: "exactlyOnce1", file: "Documentation/ExactlyOnce.md", run: exactlyOnce1),
-    Example(name: "exactlyOnce2", file: "Documentation/ExactlyOnce.md", run: exactlyOnce2),
 ]

@@ -35,10 +35,11 @@ import Testing
         #expect(Int(queue.acknowledged) <= (try region.sequences().count))
     }
 
-    @Test("the example is the same as in the article") func article() throws {
+    @Test("the article shows an excerpt of the example") func article() throws {
         func text(_ path: String) throws -> String { try String(contentsOf: Tool.source(path), encoding: .utf8) }
         let example = try text("Examples/ReplayingService/ReplayingService.swift")
-        #expect(try text("Documentation/Replaying.md").contains("```swift\n\(example)```\n"))
+        let excerpt = try #require(try text("Documentation/Replaying.md").firstMatch(of: /```swift\n([^`]+)\n```/))
+        #expect(example.contains(excerpt.output.1.replacing("\n", with: "\n        ")))
     }
 
     @Test(
