@@ -2,6 +2,22 @@
 
 During a step, the actions write what the commands have announced into `Account.notices`. After the step, `audit` gets
 the content of the queues and the arrivals at the receivers.
+
+The histories check these properties, here and in the actions:
+
+- After each step, every acknowledged write is queued, parked or delivered, unless its removal was reported. A write
+  that was dropped as replaced has a newer one.
+- A write that was refused does not arrive. Nor does one that was reported as deleted, unless the result had a warning
+  and the write had been sent by then.
+- Writes arrive in order. A key goes back to an older value only with `--force`, or after a warning if the newer write
+  was not in the queue.
+- The store gives no two writes the same identity, and a resync mark lasts until it is cleared, also through a move. A
+  move marks its source.
+- A move that stopped at a limit can be repeated, and a retry queues a dead letter if one fits.
+- The command that a plan prints removes no more than the plan listed.
+- No two regions hold a lease at once, and a restore does not give the lease to a former primary.
+- Every dump loads, every backup passes a deep check, and a reader sees each position once.
+- No node exits by itself. Once the faults are healed, appends succeed, all queues drain, and the replicas agree.
 """
 
 import collections

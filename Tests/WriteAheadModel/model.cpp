@@ -12,6 +12,12 @@
 // Answers to the store's sends arrive at once or are lost. With `slow`, one exchange at a time takes three steps.
 // An `apply` that fails for a while is the same as a lost send.
 // An entry's number in `State::entry` is its tag. Entry 0 and store ID 0 are those of an empty database.
+//
+// The searches have up to three writes and two failovers, or four writes in the long run.
+//
+// The model does not cover adding or removing regions, two stores that reset concurrently, a replicated store, the
+// timing of leases, reads, PostgreSQL's locks, deferred constraints, lost connections, the comparison, expiry of
+// request IDs, or upgrades. It checks liveness for only one fair schedule, and compares states by 64-bit fingerprints.
 
 #include <algorithm>
 #include <chrono>

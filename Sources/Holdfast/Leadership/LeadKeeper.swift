@@ -22,6 +22,11 @@ public import ServiceLifecycle
 /// and that this process's clock runs at most 20 % slower than the controller's. The keeper cannot stop a write that
 /// stalls for longer. To guard against that, pass the epoch to your storage as a fencing token. See
 /// `Documentation/Leases.md`.
+///
+/// The closure `isDrained` must cover the writes of all processes in the region, because the controller asks only the
+/// processes that it has heard from recently.
+///
+/// For a transport of your own, both `LeaseRequest` and `Lease` are `Codable`.
 public final class LeadKeeper: Sendable {
     private struct State: Sendable {
         /// The controller's latest response to a lease request; nil before the first one.
@@ -176,6 +181,11 @@ public final class LeadKeeper: Sendable {
     }
 
     /// Renews the lease until the task is cancelled or its service group shuts down.
+    ///
+    /// The keeper renews the lease eight times per lease duration, or four times per `suspectAfterMilliseconds` if that
+    /// is more often. A request times out after one second or eight renewal intervals, whichever is longer. The
+    /// one-second timeout grows to at most 16 seconds if requests keep timing out, so that slow DNS lookups or TLS
+    /// handshakes get through.
     ///
     /// - Throws: ``HoldfastError`` with `unknownRegion`. A request that fails with any other error is retried.
     public func run() async throws {

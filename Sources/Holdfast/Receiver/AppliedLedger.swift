@@ -20,6 +20,12 @@ public import ReplayStore
 /// Every change is durable when its call returns: it survives a crash of the process, a crash of the system and a power
 /// loss. When a call throws, nothing has changed, unless the code is `poisoned`: then the outcome is unknown until the
 /// ledger is opened again. Calls run one after another, in their order.
+///
+/// Always create, back up and restore a ledger together with the data that it protects. An empty or outdated ledger
+/// next to existing data causes writes to be applied twice, which is why `open` never creates a ledger.
+///
+/// Never remove a ledger's `LOCK` file, because two processes could then open the ledger, and each would rely on the
+/// identities cached in its own memory.
 public final class AppliedLedger: Sendable {
     /// The default size of a ledger's address space: 64 GiB.
     public static let mapSizeBytes = 64 << 30
@@ -169,6 +175,9 @@ public final class AppliedLedger: Sendable {
     /// Use this for an effect outside the ledger, and mark the writes with ``record(_:epoch:)`` afterwards. After a
     /// crash in between, the writes count as new again, so the effect must be idempotent, like writing a file with a
     /// fixed name.
+    ///
+    /// The effect is also repeated if a second copy of the batch is filtered before `record`. If it is a call to a
+    /// service, pass the write's identity as the idempotency key.
     ///
     /// - Parameter writes: At most ``StoreLimits/callEntriesMax`` writes.
     /// - Returns: The new writes in their order; of repeated ones, only the first.

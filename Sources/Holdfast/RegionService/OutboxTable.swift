@@ -23,6 +23,10 @@ internal import ReplayStore
 /// A ``RegionService`` detects that the database was restored, or copied from another region. If you call `relay`
 /// yourself, run `DELETE FROM holdfast_outbox_counter` after a restore, before the first new write. Otherwise new
 /// writes reuse the sequence numbers of lost ones, and are discarded as duplicates.
+///
+/// The store recognises a reused sequence number by the write's timestamp. The clocks of a region's processes must
+/// therefore differ by less than the time that a restore takes. Detection also depends on a record in the store, so run
+/// the same statement if you lose the store and restore a database at the same time.
 public enum OutboxTable {
     /// The statements that create the tables if they do not exist, for SQLite 3.35 or later and for PostgreSQL.
     public static let schema = [

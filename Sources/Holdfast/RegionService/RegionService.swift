@@ -16,6 +16,9 @@ public import ServiceLifecycle
 ///
 /// An outbox is safe only for writes that can be applied in any order; see `Documentation/Outbox.md`. For all other
 /// writes, use ``ReplicatedDatabase``.
+///
+/// The relay adapts the size of its batches: they grow from 500 to 16,384 writes during a backlog, and shrink after a
+/// slow or failed append. A batch holds at most 4 MiB, unless it consists of one larger write.
 public final class RegionService: Sendable {
     /// Runs a statement in your database as a transaction of its own, and returns the first column of its rows as text.
     ///

@@ -12,6 +12,17 @@ public import ServiceLifecycle
 /// ``ReplayMisdirected``, for which the entries are not at fault. The sink must end soon after its task is cancelled.
 /// To keep the order of the entries, the next send to the region begins only after this one has ended. A sink that
 /// ignores its cancellation is reported in ``ReplayStatus/lastError``, in the health report and in the log.
+///
+/// Such a sink, for example one that waits in `EventLoopFuture.get()`, blocks its queue and the shutdown until it
+/// returns.
+///
+/// The closure can send `ReplayBatch.jsonLines` together with `ReplayBatch.epoch`, and a receiver in Swift can decode
+/// the lines with `Array<QueueEntry>(jsonLines:)`.
+///
+/// The service cannot probe a region through a closure, so report that region's heartbeats yourself with
+/// `RegionFailoverController.heartbeat(_:)`. Without heartbeats, the service retries an unavailable region within five
+/// seconds, unless the send timed out or the region reported an overload. To have the service probe over your
+/// transport, implement `ReplayTarget` instead.
 public typealias ReplaySink = @Sendable (_ batch: ReplayBatch) async throws -> Void
 
 /// The error that a ``ReplaySink`` throws when the region cannot be reached or is overloaded.

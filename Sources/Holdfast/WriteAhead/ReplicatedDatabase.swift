@@ -35,6 +35,9 @@ public final class ReplicatedDatabase: Sendable {
     /// The outcome of a request that has taken effect.
     public struct Confirmation: Sendable, Hashable {
         /// A log index to pass to ``ReplicatedDatabase/wait(for:timeoutMilliseconds:)``.
+        ///
+        /// Do not use it to identify a write. A retry of a request that has already taken effect returns the index that
+        /// the log has reached by then, which can be higher than the one that the first call returned.
         public let index: UInt64
         /// What your function returned; nil too if this region applied the write with a function without results.
         public let result: [UInt8]?

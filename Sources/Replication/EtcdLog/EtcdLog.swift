@@ -17,6 +17,11 @@ public import ReplayStore
 ///
 /// The log connects on first use; call ``close()`` when you have finished with it. If it is created on a SwiftNIO event
 /// loop, its connections use that loop.
+///
+/// Each entry increments the version of the key `head` in etcd, and a replica applies an entry from a watch only if it
+/// has the next version. After a gap, it reads again from its last entry. Each watch has a range of its own, so
+/// `etcd grpc-proxy` cannot merge it with another one. If the revisions are compacted or a watch stays silent, the
+/// replica lists the entries' keys instead, and trusts etcd to list all of them.
 public final class EtcdLog: ReplicatedLog {
     let cluster: Cluster
     let keys: LogKeys

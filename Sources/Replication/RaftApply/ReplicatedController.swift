@@ -16,6 +16,13 @@ public import ReplayStore
 ///
 /// Retries within one call are deduplicated, but calling a method again proposes a new command. Appends are idempotent
 /// if you give each write its own identity.
+///
+/// Commands belong to a session, which lets the replicas deduplicate retried proposals. Each controller opens its own
+/// session, so keep one controller for the life of the process.
+///
+/// A service can also replicate only the choice of the primary, and keep its queues local. Keep the queues in a
+/// `RegionFailoverController`, take the epoch from this controller, and send that epoch with each batch. In this setup,
+/// never fail over in the local store, because its epoch is unrelated to the replicated one.
 public final class ReplicatedController: Sendable {
     /// The replica that proposes the commands and serves the reads.
     public let replica: Replica

@@ -4,6 +4,19 @@ private import HoldfastPlatform
 public import Logging
 
 /// The options for opening a store.
+///
+/// A process can open more than 1,000 stores, for example one per tenant. The stores then compete for three system
+/// resources.
+///
+/// **Address space.** ``mapSizeBytes`` explains how the stores' memory maps share it. When a store has filled its map,
+/// appends throw `full`. Reopen the store to get a larger map, or set that option to the size that each store needs.
+///
+/// **File descriptors.** A store uses at least 11, and a few more for its journal, so the usual limit of 1,024 is
+/// enough for fewer than 90 stores. Raise it with `ulimit -n`, or with `LimitNOFILE=` under systemd.
+///
+/// **inotify instances.** A store with a journal uses one instance to detect that another program is copying its files.
+/// Stores beyond `fs.inotify.max_user_instances`, which is often 128, cannot detect this, so a file copy made while
+/// they are in use is not protected. Raise that limit, or use `holdfast backup`.
 public struct StoreOptions: Sendable {
     /// The zstd compression level for blocks, from 1 to 9, or 0 for no compression; 1 by default.
     ///

@@ -3,6 +3,16 @@ import Holdfast
 /// The periods in which a limit that the manual states suspends a promise about time.
 ///
 /// Their lengths come from the injected faults and the true time, so a defect cannot enlarge its own excuse.
+///
+/// In the simulation as a whole, these cases are exempt. Leases need monotonic clocks with similar rates, so two
+/// regions may write while one races, and for the duration of a lease after a race or a leap. Only one member at a time
+/// is wiped or has a wrong clock. The check of expiry allows for the limits of the log's time, but only for writes that
+/// were queued during such a fault. Writes are not expected to succeed while a disk is full. No service is expected
+/// while messages are being lost, or the engine or all members are impaired.
+///
+/// A rollback may undo the writes between its backup and itself, if it marks the regions. A log that goes back must
+/// stop all members, and its recovery must lose no write. That fault and a new cluster overlap with no other, and no
+/// restore is combined with write-ahead replication.
 final class Excuses: @unchecked Sendable {
     /// The error that the log's time may always have, in milliseconds.
     static let clockMargin: Int64 = 10_000

@@ -52,6 +52,16 @@ public protocol ConsensusEngine: Sendable {
     /// Leadership alone does not guarantee mutual exclusion, because it can be lost at any moment without notice. Pass
     /// the ``Leadership`` to each proposal that depends on it, or use the epoch as a fencing token.
     ///
+    /// If your module does not enable the upcoming feature `NonisolatedNonsendingByDefault`, declare `lead` with this
+    /// signature:
+    ///
+    /// ```swift
+    /// func lead(
+    ///     as member: String,
+    ///     _ body: nonisolated(nonsending) @escaping @Sendable (Leadership) async throws -> Void
+    /// ) async throws
+    /// ```
+    ///
     /// - Parameters:
     ///   - member: This member's name.
     ///   - body: Runs while this member is the leader; its task is cancelled soon after the leadership is lost.

@@ -1,32 +1,54 @@
 internal import ReplayStore
 
-/// A rule that the conformance suites check; the article "Plug into your Raft" explains each.
+/// A rule that the conformance suites check.
 public enum ConformanceRule: Int, Sendable, Hashable, CaseIterable {
-    /// Entries are delivered in order, and an index never has two different commands.
+    /// Entries are delivered in order, with increasing indices.
+    ///
+    /// Gaps are allowed, but one index never has two different commands.
     case entries = 1
-    /// An entry may be delivered more than once.
+    /// An entry may be delivered again, and then has no effect.
     case repetition
-    /// A command is executed once, however often it is proposed.
+    /// A retried command keeps its `ProposalID` and is executed once, even if the log contains it twice.
     case retries
-    /// A state machine's state depends only on the entries of the log, and not on batching, restarts or a local clock.
+    /// A command's effects depend only on earlier entries, never on a local clock, limit or disk.
+    ///
+    /// A command is rejected with `clockStep` if its time is more than a minute ahead of the log's time plus the time
+    /// that its proposer knows to have passed since: by its monotonic clock, or by the wall clocks of a majority of the
+    /// members.
     case effects
     /// A refused command is an ordinary outcome, whereas a malformed command stops the replica.
+    ///
+    /// The replica stops before the entry that it cannot decode.
     case refusals
     /// A snapshot replaces an older state, but never a newer one.
+    ///
+    /// A damaged snapshot is rejected.
     case snapshots
     /// The log may delete entries that the members no longer need.
+    ///
+    /// These are the entries that `OnDiskStateMachine.sync()` has confirmed on every member, and also those that
+    /// only a member far behind still needs. A member that needs discarded entries installs a snapshot.
     case trimming
     /// A linearizable read reflects everything that was acknowledged before it began.
     case reads
     /// There is one leader at a time, and a deposed leader cannot change the state.
+    ///
+    /// Leadership can end at any moment. A command that was proposed under it is executed only if it reaches the log
+    /// before the next leader takes over.
     case leadership
-    /// A large command is split across several entries.
+    /// A command that is too large for one entry is split across several, and is executed when the last one is applied.
     case parts
     /// Members compare digests of their states to detect divergence.
+    ///
+    /// They do so at intervals of 1,024 entries or more. A member that differs from the majority stops. If there is no
+    /// majority, all members stop.
     case digests
-    /// An unknown command stops the replica.
+    /// A replica stops before a command that it does not know.
+    ///
+    /// To upgrade, replace all members and then call `ReplicatedController.raiseVersion()` once. That call can detect
+    /// an older member only if the log stores the whole `MemberReport`.
     case versions
-    /// A member detects that its log has been replaced.
+    /// A replica stops with `logWentBack` if it finds a different log, or one that ends before its applied index.
     case identity
     /// A restarted member keeps its durable state, and the log redelivers the entries that the member had not synced.
     case restarts
@@ -44,6 +66,13 @@ public struct ConformanceFailure: Error, Sendable, Hashable, CustomStringConvert
 }
 
 /// One case of a conformance suite.
+///
+/// The suites do not depend on a test framework, so you can also run them from XCTest or from an executable:
+/// `for test in conformance.cases { print(test); try await test.run() }`.
+///
+/// With a fast engine, a case that passes takes seconds, but **a case that fails can take minutes**. To tolerate slow
+/// machines, the suites for plugs and logs let their members retry a proposal or a read for 120 seconds, and cancel a
+/// case after 240 seconds.
 public struct ConformanceCase: Sendable, CustomStringConvertible {
     /// The raw value of the `ConformanceRule` that the case checks, or the number of a rule of your own.
     public var line: Int
@@ -63,7 +92,7 @@ public struct ConformanceCase: Sendable, CustomStringConvertible {
         self.body = body
     }
 
-    /// The rule that the case checks, as the article "Plug into your Raft" lists it; nil for one of your own.
+    /// The rule that the case checks; nil for one of your own.
     public var rule: ConformanceRule? { ConformanceRule(rawValue: line) }
 
     /// The name or number of the rule, followed by the name of the case.

@@ -36,6 +36,11 @@ public protocol PluggedApplication: PluggedCluster {
 /// ```swift
 /// @Test(arguments: conformance.cases) func conforms(case: ConformanceCase) async throws { try await `case`.run() }
 /// ```
+///
+/// It covers only the rules that an adapter can break: `entries`, `repetition`, `snapshots`, `reads`, `restarts` and
+/// `outages`. The plug itself guarantees the others.
+///
+/// A case that fails can take minutes: see ``ConformanceCase``.
 public struct RaftPlugConformance: Sendable {
     private let start: @Sendable () async throws -> any PluggedCluster
     private let secondsMax: Int

@@ -47,6 +47,63 @@ class Receiver:
     the entry.
 
     With `token`, requests need the header `Authorization: Bearer TOKEN`. Without it, anyone who can connect can write.
+
+    The SQLSTATE or SQLite's error code decides whether a failed batch gets 503 or is rejected with 422, even if an ORM
+    or your own code has wrapped the error.
+
+    On PostgreSQL, an open cursor named `holdfast_guard` is what makes a `COMMIT` statement fail. If one call of `apply`
+    runs `CLOSE ALL` and then `COMMIT`, the batch gets 503, and its retry repeats the entries that were committed.
+
+    A batch waits up to 5 s for another thread of its process, and then gets 503. On SQLite, the connection's `timeout`
+    limits the wait for other processes. On PostgreSQL, the receiver sets two limits for its transaction, unless you
+    have:
+
+    - `lock_timeout` is 5 s, so that a worker responds with 503 instead of waiting for a lock.
+    - `idle_in_transaction_session_timeout` is 30 s, so that a frozen worker loses its locks, and the others continue.
+      Raise it if one call of `apply` can take that long without a statement.
+
+    To limit the wait for an unreachable server, set `connect_timeout` and `tcp_user_timeout` for the connection. The
+    receiver works behind PgBouncer with transaction pooling, and then turns off psycopg's prepared statements.
+
+    The receiver accepts zstd and pipelining, and batches of up to 32 MiB. It is correct with any number of workers,
+    which apply their batches one at a time. A pipelined batch that arrives early occupies a thread while it waits, so
+    give each WSGI worker 16 threads for full throughput.
+
+    Deferred constraints are checked after each entry. The receiver scans SQLite's tables only to confirm a violation.
+    On PostgreSQL, it looks up the deferrable constraints once for each batch. If there are any, the check costs one
+    round trip for each entry. If some are `INITIALLY DEFERRED`, its time grows with the number of the others, in all
+    schemas. It differs from a commit in two ways:
+
+    - It runs `SET CONSTRAINTS ALL IMMEDIATE`, so each statement of a deferred trigger must satisfy all constraints.
+    - A deferrable constraint can have another mode than its declared one if the batch has created it, if it shares its
+      name with another, or if the receiver's own role cannot use its schema. Set the mode in `apply` if you depend on
+      it.
+
+    On PostgreSQL, the receiver recognises a change of tenant in the statements that `apply` sends, and in the
+    bodies of your functions. To see the statements, it wraps `execute` in the driver's cursor classes. An entry that
+    changes its tenant costs one or two more round trips. If any of your functions sets the role or the search path,
+    every entry does, because a trigger may call it.
+
+    PostgreSQL does not tell whether a change was local, so these two kinds always end with their entry. Do not cache a
+    tenant that you select in these ways:
+
+    - A change in a trigger or a nested call, if any of your functions changes the same setting locally.
+    - A change that the receiver does not recognise, such as `set_config` with a computed name. The first time, it logs
+      a warning, and rolls back and repeats the batch. From then on, it checks the settings after every entry.
+
+    A `SET` without `LOCAL` stays on the connection, with these exceptions:
+
+    - The search path hides the receiver's tables. The receiver appends the default path for the next entry, which can
+      then read shared tables before it selects a tenant.
+    - The role may not insert into `holdfast_applied`. The receiver restores the default role after the entry, for the
+      same reason. Do not cache such a role.
+    - The connection belongs to a SQLAlchemy engine. The receiver closes the connection after the batch, so that the
+      pool's other users do not inherit the tenant. `SET LOCAL` avoids that cost.
+    - The connection goes through a pooler such as PgBouncer. The receiver resets the session before the commit, and
+      selects the tenant again for the connection's next batch. A Django callback that uses the database returns the
+      tenant to the session while it runs, because it may rely on it. Under transaction pooling, another client can get
+      that session meanwhile and keep the tenant. If the callback's own `SET` hides the receiver's tables, a worker that
+      starts in that session can apply a write twice. With such callbacks, use `SET LOCAL` or session pooling.
     """
 
     def __init__(
