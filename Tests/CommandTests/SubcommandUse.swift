@@ -147,7 +147,7 @@ extension SubcommandUse {
             if let mark = facts["ap needs a resync"] { facts["sa needs a resync"] = mark }
         },
         changes("replay STORE --region ap --once --exec cat") { $0.removeEntries(4...21, of: "ap") },
-        changes("compact STORE --in-place --yes", needsClosed: true, needsRoom: true) { _ in },
+        changes("compact STORE --in-place --yes", needsClosed: true) { _ in },
         changes("upgrade STORE --yes", needsClosed: true) { _ in },
         changes("clock accept STORE") { _ in },
     ]
