@@ -185,6 +185,7 @@ class SQLAlchemyTest(ORMChecks, unittest.TestCase):
             lambda session, _: session.begin(),
             lambda session, _: session.rollback(),
             lambda session, _: (session.rollback(), session.connection().commit()),
+            lambda session, _: session.connection().get_nested_transaction().rollback(),
             lambda session, _: session.close(),
             lambda session, _: session.connection().commit(),
             lambda session, _: session.execute(sqlalchemy.text("COMMIT")),

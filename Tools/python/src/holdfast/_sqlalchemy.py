@@ -3,7 +3,7 @@
 import functools
 from collections.abc import Callable
 
-from sqlalchemy import Connection, Engine
+from sqlalchemy import Connection, Engine, Transaction
 from sqlalchemy.orm import Session, SessionTransaction
 
 from ._connection import database_on
@@ -51,24 +51,27 @@ class EngineSource:
             if connection.dialect.name != "sqlite" and getattr(driver, "autocommit", False):
                 connection.execution_options(isolation_level="READ COMMITTED")
             with connection.begin():
-                result = work(database_on(driver, self._tenants), functools.partial(self._apply_entry, connection))
+                apply = functools.partial(self._apply_entry, connection, functools.cache(connection.begin_nested))
+                result = work(database_on(driver, self._tenants), apply)
             # The pool's other users must not inherit the tenant, and a reset would bypass the application's cache.
             if self._tenants.has_changed:
                 connection.invalidate()
             return result
 
-    def _apply_entry(self, connection: Connection, entry: Entry) -> None:
+    def _apply_entry(self, connection: Connection, get_savepoint: Callable[[], Transaction], entry: Entry) -> None:
         """Each entry has its own session, so that neither loaded rows nor the session's events depend on the batch."""
         # After a failed flush, a session rolls back only to this savepoint, so it never leaves the transaction. The
         # batch then fails as a whole, so its entries can share one.
-        if not connection.in_nested_transaction():
-            connection.begin_nested()
+        savepoint = get_savepoint()
         with _EntrySession(connection, join_transaction_mode="rollback_only") as session:
             transaction = Session.begin(session)
             self._apply(session, entry)
             if not (session.get_transaction() is transaction and session.is_active and connection.in_transaction()):
                 raise misuse(ENDED_TRANSACTION)
             transaction.commit()
+        # A rollback to the savepoint has undone the earlier entries too.
+        if not savepoint.is_active:
+            raise misuse(ENDED_TRANSACTION)
 
     def close(self) -> None:
         """Each transaction has returned its connection to the engine, which discards those that have failed."""
