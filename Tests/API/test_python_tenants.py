@@ -135,6 +135,43 @@ class TenantTest(unittest.TestCase):
                 self.send(app, f"DELETE FROM tenants; {INSERT}", INSERT, f"SET LOCAL search_path = beta; {INSERT}")
             self.assertEqual(self.take_rows(), [1, 1, 1])
 
+    def test_a_local_tenant_that_a_trigger_saves_and_restores_ends_with_its_entry(self) -> None:
+        self.observer.execute("""
+            CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS $$
+            DECLARE saved text := current_setting('search_path');
+            BEGIN
+                PERFORM set_config('search_path', 'public', false);
+                PERFORM set_config('search_path', saved, false);
+                RETURN NULL;
+            END$$;
+            CREATE TRIGGER audit AFTER INSERT ON acme.users EXECUTE FUNCTION audit()
+        """)
+        for app in self.receivers():
+            self.send(app, f"SET LOCAL search_path = acme, public; {INSERT}", INSERT)
+            self.send(app, INSERT)
+            self.assertEqual(self.take_rows(), [1, 0, 2])
+
+    def test_a_receiver_needs_no_access_to_the_source_of_functions(self) -> None:
+        self.observer.execute("""
+            CREATE FUNCTION enter() RETURNS void LANGUAGE plpgsql AS $$BEGIN SET LOCAL search_path = beta; END$$;
+            GRANT ALL ON SCHEMA beta TO acme; GRANT ALL ON beta.users TO acme;
+            GRANT USAGE ON SCHEMA public TO acme; REVOKE SELECT ON pg_proc FROM PUBLIC
+        """)
+        self.addCleanup(self.observer.execute, "GRANT SELECT ON pg_proc TO PUBLIC")
+        app = self.receiver(lambda: psycopg.connect(self.database, options="-c role=acme"))
+        with self.assertLogs("holdfast"):
+            self.send(app, f"SELECT enter(); {INSERT}", INSERT)
+        self.assertEqual(self.take_rows(), [1, 1, 0])
+
+    def test_a_function_can_contain_characters_that_the_client_encoding_lacks(self) -> None:
+        self.observer.execute("""
+            CREATE FUNCTION enter() RETURNS void LANGUAGE plpgsql AS $$BEGIN /* € */ SET LOCAL search_path = beta; END$$
+        """)
+        app = self.receiver(lambda: psycopg.connect(self.database, client_encoding="LATIN1"))
+        with self.assertNoLogs("holdfast"):
+            self.send(app, f"SELECT enter(); {INSERT}", INSERT)
+        self.assertEqual(self.take_rows(), [0, 1, 1])
+
     def test_an_unrecognised_tenant_ends_with_its_entry(self) -> None:
         for is_local, last in (True, "SELECT"), (False, "SELECT"), (True, "SET LOCAL ROLE acme"), (True, "RESET ROLE"):
             for app in self.receivers():
@@ -196,6 +233,14 @@ class TenantTest(unittest.TestCase):
             for _ in range(2):
                 self.assertEqual(post(self.receiver(connection), scripts(f"SET search_path = acme; {INSERT}")), 200)
         self.assertEqual(self.take_rows(), [1, 0, 0])
+
+    def test_a_second_receiver_on_a_connection_can_serve_another_schema(self) -> None:
+        with self.connect() as connection:
+            for schema in "acme", "beta":
+                connection.execute(f"SET search_path = {schema}")
+                connection.commit()
+                self.assertEqual(post(self.receiver(connection), scripts(INSERT)), 200)
+        self.assertEqual(self.take_rows(), [1, 1, 0])
 
     def put_django_behind_a_pooler(self) -> None:
         port = psycopg.conninfo.conninfo_to_dict(self.enterContext(pgbouncer(self.database)))["port"]

@@ -9,7 +9,6 @@ from typing import Any
 
 from ._database import Application, Apply, Database, Value, misuse
 from ._postgres import Postgres, TenantState, is_psycopg2, is_psycopg3
-from ._postgres_batch import Settings
 from ._sqlite import SQLite
 
 IN_TRANSACTION = (
@@ -17,7 +16,7 @@ IN_TRANSACTION = (
 )
 
 # A connection that the application owns can outlive its receiver, with a tenant that hides the receiver's tables.
-_borrowed: weakref.WeakKeyDictionary[object, Settings] = weakref.WeakKeyDictionary()
+_borrowed: weakref.WeakKeyDictionary[object, TenantState] = weakref.WeakKeyDictionary()
 
 
 def database_on(connection: object, tenants: TenantState) -> Database:
@@ -46,13 +45,16 @@ class ConnectionSource:
     def run(self, work: Callable[[Database, Application], Value]) -> Value:
         if self._connection is None:
             check_connection(connection := self._connect())
-            if not self._owns_connection and is_psycopg3(connection):
-                self._tenants.own = _borrowed.setdefault(connection, self._tenants.own)
+            if not self._tenants.own and connection in _borrowed:
+                self._tenants = _borrowed[connection].successor()
             self._connection = connection
         connection = self._connection
         try:
             with self._transaction():
-                return work(database_on(connection, self._tenants), functools.partial(self._apply, connection))
+                result = work(database_on(connection, self._tenants), functools.partial(self._apply, connection))
+            if not self._owns_connection and self._tenants.own:
+                _borrowed[connection] = self._tenants.successor()
+            return result
         finally:
             # A signal handler can call close() at any point. psycopg then skips the commit without raising.
             if self._connection is not connection:

@@ -12,7 +12,7 @@ from typing import Any
 
 from ._causes import chain, sqlstate
 from ._database import ENDED_TRANSACTION, LOCK_SECONDS, Application, misuse
-from ._postgres_batch import PostgresBatch, Settings, assign, difference
+from ._postgres_batch import CAN_READ_FUNCTIONS, PostgresBatch, Settings, assign, difference
 from ._postgres_statements import TENANT_SETTINGS, observing
 from ._writes import Entry
 
@@ -68,6 +68,23 @@ class TenantState:
     has_missed_a_change: bool = False
     # Whether an entry of the last batch has failed. It may have inherited such a tenant, which the error hides.
     has_failed: bool = False
+    # The tenant with which the last batch has ended.
+    last_tenant: Settings = field(default_factory=dict)
+    # Whether `own` and `last_tenant` are those of an earlier receiver on the same connection.
+    is_inherited: bool = False
+
+    def successor(self) -> "TenantState":
+        """The state of the next receiver on the same connection."""
+        return TenantState(own=dict(self.own), last_tenant=self.last_tenant, is_inherited=True)
+
+    def confirm_inherited(self, session: Settings) -> None:
+        """Discards inherited settings if the application has since prepared the session for other tables."""
+        if self.is_inherited and self.own:
+            # A batch appends the receiver's search path to one that hides its tables, but only until the commit.
+            extended = session | {"search_path": f"{session['search_path']}, {self.own['search_path']}"}
+            if self.last_tenant not in (session, extended):
+                self.own = {}
+        self.is_inherited = False
 
     @contextlib.contextmanager
     def resumed(self) -> Iterator[None]:
@@ -94,18 +111,22 @@ class Postgres:
         # The application's tenant before this transaction's entries, and after them if there are any.
         self._before: Settings = {}
         self._after: Settings | None = None
+        self._can_read_functions = False
 
     @contextlib.contextmanager
     def transaction(self, *, is_writing: bool) -> Iterator[None]:
         state = self._state
-        [(backend, *values)] = self.query(f"{SETTINGS.format(lock=LOCK_SECONDS, idle=IDLE_SECONDS)}; {SESSION}")
+        [(backend, *values, self._can_read_functions)] = self.query(
+            f"{SETTINGS.format(lock=LOCK_SECONDS, idle=IDLE_SECONDS)}; {SESSION}, {CAN_READ_FUNCTIONS}"
+        )
         # A pooler announces a process ID of its own. The statements that psycopg prepares would stay in its sessions.
         is_pooled = backend != self._connection.info.backend_pid
         if self._is_psycopg3 and is_pooled:
             self._connection.prepare_threshold = None
         initial = dict(zip(TENANT_SETTINGS, values))
+        state.confirm_inherited(initial)
         if changes := difference(state.own, initial):
-            self.query(assign(changes, is_local=True))
+            [(self._can_read_functions,)] = self.query(f"{assign(changes, is_local=True)} SELECT {CAN_READ_FUNCTIONS}")
         self._before = state.suspended[1] if state.suspended and state.suspended[0] is self._connection else initial
         state.has_changed = False
         yield
@@ -118,6 +139,7 @@ class Postgres:
                 self.query(assign(changes, is_local=False))
             state.suspended = (self._connection, self._after) if changes else None
         state.has_changed = bool(changes)
+        state.last_tenant = self._after
 
     def create(self, tables: Mapping[str, str]) -> None:
         # IF NOT EXISTS alone fails if two workers race, and needs the privilege to create even an existing table.
@@ -160,8 +182,13 @@ class Postgres:
         state = self._state
         for name in "role", "search_path":
             state.own.setdefault(name, self._before[name])
-        checks_entries = state.has_missed_a_change or state.has_failed
-        batch = PostgresBatch(self._connection.info, self.query, self._before, checks_entries=checks_entries)
+        batch = PostgresBatch(
+            self._connection.info,
+            self.query,
+            self._before,
+            checks_entries=state.has_missed_a_change or state.has_failed,
+            can_read_functions=self._can_read_functions,
+        )
         try:
             self._apply_observed(apply, entries, batch)
             self._after = batch.finish()

@@ -30,12 +30,15 @@ USER_SETTINGS = {"session_authorization", "role"}
 TRACKED = (*TENANT_SETTINGS, *SAFETY_SETTINGS, MARKER)
 STATE = "txid_current(), " + ", ".join(f"current_setting('{name}')" for name in TRACKED)
 # The application's functions that may change a setting, with their bodies. PostgreSQL's own have lower IDs, and
-# those of extensions select no tenants.
+# those of extensions select no tenants. The client's encoding may lack characters that a body contains.
 FUNCTIONS = """(
-    SELECT json_agg(DISTINCT ARRAY[lower(proname), body])::text FROM pg_proc, lower(prosrc COLLATE "C") AS body
+    SELECT json_agg(DISTINCT ARRAY[lower(proname), regexp_replace(body, '[^[:ascii:]]', '_', 'g')])::text
+    FROM pg_proc, lower(prosrc COLLATE "C") AS body
     WHERE oid >= 16384 AND body LIKE '%set%' AND body ~ 'set_config|set[[:space:]]+(local|session|role|search_|schema)'
     AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (pg_proc.tableoid, pg_proc.oid, 'e'))
 )"""
+# A hardened database hides the source of its functions.
+CAN_READ_FUNCTIONS = "has_table_privilege('pg_proc', 'SELECT') AND has_table_privilege('pg_depend', 'SELECT')"
 
 
 def assign(settings: Mapping[str, str], *, is_local: bool) -> str:
@@ -58,11 +61,20 @@ def _subset(settings: Settings, names: set[str]) -> Settings:
 class PostgresBatch:
     """Create it under the receiver's own settings. `tenant` has those with which the first entry starts."""
 
-    def __init__(self, info: Any, query: Callable[[str], list[Any]], tenant: Settings, *, checks_entries: bool) -> None:
+    def __init__(
+        self,
+        info: Any,
+        query: Callable[[str], list[Any]],
+        tenant: Settings,
+        *,
+        checks_entries: bool,
+        can_read_functions: bool,
+    ) -> None:
         self._info, self._query = info, query
+        functions_column = FUNCTIONS if can_read_functions else "NULL"
         [(self._transaction, *values, self._table, functions, has_deferred, has_immediate)] = query(
             f"SET LOCAL {MARKER} = on; {GUARD} "
-            f"SELECT {STATE}, 'holdfast_applied'::regclass::oid, {FUNCTIONS}, * FROM ({MODES}) AS modes"
+            f"SELECT {STATE}, 'holdfast_applied'::regclass::oid, {functions_column}, * FROM ({MODES}) AS modes"
         )
         self._functions = [
             (name, each)
@@ -73,7 +85,7 @@ class PostgresBatch:
         indirect = {change for _, change in self._functions if change[0] in TENANT_SETTINGS}
         self._indirect_local = {name for name, is_local in indirect if is_local}
         self._indirect_lasting = {name for name, _ in indirect} - self._indirect_local
-        self._checks_entries = checks_entries or bool(indirect)
+        self._checks_entries = checks_entries or bool(indirect) or not can_read_functions
         self._constraints = Constraints(query, has_deferred, has_immediate)
         self._marker = info.parameter_status(MARKER)
         self._last_keepalive = time.monotonic()
@@ -149,7 +161,9 @@ class PostgresBatch:
         statements = self._constraints.check
         self._unchecked = set(TENANT_SETTINGS) - self._local
         if self._local:
-            statements += assign(_subset(self._next, self._local), is_local=True)
+            # A trigger that saves the tenant and restores it without LOCAL has made it the session's value.
+            may_last = bool(self._local & self._indirect_lasting)
+            statements += assign(_subset(self._next, self._local), is_local=not may_last)
             self._local.clear()
         if self._was_reset():
             self._lasting.add("search_path")

@@ -82,7 +82,8 @@ class Receiver:
     On PostgreSQL, the receiver recognises a change of tenant in the statements that `apply` sends, and in the
     bodies of your functions. To see the statements, it wraps `execute` in the driver's cursor classes. An entry that
     changes its tenant costs one or two more round trips. If any of your functions sets the role or the search path,
-    every entry does, because a trigger may call it.
+    every entry does, because a trigger may call it. If the receiver may not read `pg_proc`, every entry does too, and
+    it recognises no change in a function.
 
     PostgreSQL does not tell whether a change was local, so these two kinds always end with their entry. Do not cache a
     tenant that you select in these ways:
