@@ -171,6 +171,21 @@ class UnattendedTest(ProgramTest):
         until(lambda: os.path.exists("local/control.sock") and os.stat("local/control.sock").st_mode & 0o070)
         self.assertEqual(acl("local/control.sock"), acl("local/data.mdb"))
 
+    def test_a_node_does_not_compact_a_data_file_whose_owner_it_cannot_keep(self) -> None:
+        if os.getuid() != 0:
+            self.skipTest("Only root can give files to somebody else.")
+        self.enterContext(contextlib.chdir(self.directory))
+        wrapper = ["env", "HOLDFAST_COMPACTION=10:eager", "setpriv", "--bounding-set=-chown", "--inh-caps=-chown"]
+        for name, owner in ("user", (1, 0)), ("group", (0, 1)):
+            tool("init", name, "--local", "us", "--regions", "us,eu").check_returncode()
+            os.chown(f"{name}/data.mdb", *owner)
+            node = self.local(name=name, wrapper=wrapper)
+            until(lambda node=node: "compact" in node.log)
+            status = os.stat(f"{name}/data.mdb")
+            self.assertEqual((status.st_uid, status.st_gid), owner)
+            self.assertIn("the same owner and group", node.log)
+            node.post("/append?region=eu", writes([1]))
+
     def test_a_container_keeps_an_inherited_acl_that_names_a_user_outside_it(self) -> None:
         self.enterContext(contextlib.chdir(self.directory))
         self.require_namespaces()

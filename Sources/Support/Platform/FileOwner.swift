@@ -73,6 +73,15 @@ struct FileOwner {
     }
 }
 
+extension FileSystem {
+    /// Whether two files belong to the same user and the same group.
+    package static func haveSameOwner(_ path: String, _ otherPath: String) throws(SystemError) -> Bool {
+        let file = try status(of: path)
+        let other = try status(of: otherPath)
+        return file.st_uid == other.st_uid && file.st_gid == other.st_gid
+    }
+}
+
 extension File {
     /// Opens a file of a store, and creates it if it does not exist.
     ///

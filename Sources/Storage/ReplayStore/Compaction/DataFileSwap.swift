@@ -71,8 +71,16 @@ struct DataFileSwap {
     }
 
     private func copyAndSwap(liveBytes: Int64) throws(HoldfastError) -> Bool {
-        let copy = try system { () throws(SystemError) in
+        let created = try system { () throws(SystemError) in
             try core.space.makeFileForCopy(copyPath, bytes: liveBytes + Self.marginBytes)
+        }
+        guard let copy = created else {
+            throw HoldfastError(
+                code: .ioFailed,
+                message: "This process cannot give a copy of data.mdb the same owner and group, so the copy could lock "
+                    + "them out. The store is unchanged. Run the process, or 'holdfast compact', as that owner and "
+                    + "group, or as root."
+            )
         }
         FaultPoint.reach(.swapAllocate)
         try CompactCopy.write(core.environment, from: core.space.file, to: copy)

@@ -229,9 +229,12 @@ final class SpaceAllocator {
     /// Creates the file `path` with `bytes` of disk space; the data file must have no pending changes.
     ///
     /// On a full disk, the reserve becomes that file. Its space is never released, so no other program can take it.
-    func makeFileForCopy(_ path: String, bytes: Int64) throws(SystemError) -> File {
+    ///
+    /// - Returns: Nil if this process cannot give the file the data file's owner and group.
+    func makeFileForCopy(_ path: String, bytes: Int64) throws(SystemError) -> File? {
         do throws(SystemError) {
             let copy = try File.make(path, O_RDWR, beside: files.path)
+            guard try FileSystem.haveSameOwner(path, files.path) else { return nil }
             do throws(SystemError) {
                 try copy.allocate(from: 0, to: bytes, keepingSize: false)
             } catch {
@@ -243,6 +246,7 @@ final class SpaceAllocator {
         }
         let reservePath = files.directory + DataFile.reserveName
         try File.open(reservePath, O_RDWR, beside: files.path).copyOwner(of: files.path)
+        guard try FileSystem.haveSameOwner(reservePath, files.path) else { return nil }
         try FileSystem.rename(reservePath, to: path)
         let lent = exchange(&reserve, with: 0)
         let copy = try File(regular: path, O_RDWR | O_NOFOLLOW)
