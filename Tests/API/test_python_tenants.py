@@ -151,6 +151,17 @@ class TenantTest(unittest.TestCase):
             self.send(app, INSERT)
             self.assertEqual(self.take_rows(), [1, 0, 2])
 
+    def test_a_running_receiver_notices_that_a_function_has_been_replaced(self) -> None:
+        app = self.receiver(self.connect)
+        for body, rows in ("NULL", [0, 0, 4]), ("SET LOCAL search_path = beta", [0, 2, 2]):
+            self.observer.execute(
+                f"CREATE OR REPLACE FUNCTION enter() RETURNS void LANGUAGE plpgsql AS $$BEGIN {body}; END$$"
+            )
+            with self.assertNoLogs("holdfast"):
+                for _ in range(2):
+                    self.send(app, f"SELECT enter(); {INSERT}", INSERT)
+            self.assertEqual(self.take_rows(), rows)
+
     def test_a_receiver_needs_no_access_to_the_source_of_functions(self) -> None:
         self.observer.execute("""
             CREATE FUNCTION enter() RETURNS void LANGUAGE plpgsql AS $$BEGIN SET LOCAL search_path = beta; END$$;

@@ -12,7 +12,8 @@ from typing import Any
 
 from ._causes import chain, sqlstate
 from ._database import ENDED_TRANSACTION, LOCK_SECONDS, Application, misuse
-from ._postgres_batch import CAN_READ_FUNCTIONS, PostgresBatch, Settings, assign, difference
+from ._postgres_batch import PostgresBatch, Settings, assign, difference
+from ._postgres_functions import CAN_READ_FUNCTIONS, FunctionCache
 from ._postgres_statements import TENANT_SETTINGS, observing
 from ._writes import Entry
 
@@ -72,6 +73,7 @@ class TenantState:
     last_tenant: Settings = field(default_factory=dict)
     # Whether `own` and `last_tenant` are those of an earlier receiver on the same connection.
     is_inherited: bool = False
+    functions: FunctionCache = field(default_factory=FunctionCache)
 
     def successor(self) -> "TenantState":
         """The state of the next receiver on the same connection."""
@@ -186,8 +188,8 @@ class Postgres:
             self._connection.info,
             self.query,
             self._before,
+            state.functions if self._can_read_functions else None,
             checks_entries=state.has_missed_a_change or state.has_failed,
-            can_read_functions=self._can_read_functions,
         )
         try:
             self._apply_observed(apply, entries, batch)

@@ -5,13 +5,13 @@ libraries such as django-pgschemas remember it, and do not send it again. A chan
 recognised ends with its entry too, which takes a query after every entry.
 """
 
-import json
 import time
 from collections.abc import Callable, Mapping
 from typing import Any
 
 from ._database import ENDED_TRANSACTION, RepeatBatch, misuse
 from ._postgres_constraints import MODES, Constraints
+from ._postgres_functions import FunctionCache
 from ._postgres_statements import SAFETY_SETTINGS, TENANT_SETTINGS, assignments, is_called
 
 Settings = dict[str, str]
@@ -29,16 +29,6 @@ MARKER = "default_transaction_read_only"
 USER_SETTINGS = {"session_authorization", "role"}
 TRACKED = (*TENANT_SETTINGS, *SAFETY_SETTINGS, MARKER)
 STATE = "txid_current(), " + ", ".join(f"current_setting('{name}')" for name in TRACKED)
-# The application's functions that may change a setting, with their bodies. PostgreSQL's own have lower IDs, and
-# those of extensions select no tenants. The client's encoding may lack characters that a body contains.
-FUNCTIONS = """(
-    SELECT json_agg(DISTINCT ARRAY[lower(proname), regexp_replace(body, '[^[:ascii:]]', '_', 'g')])::text
-    FROM pg_proc, lower(prosrc COLLATE "C") AS body
-    WHERE oid >= 16384 AND body LIKE '%set%' AND body ~ 'set_config|set[[:space:]]+(local|session|role|search_|schema)'
-    AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (pg_proc.tableoid, pg_proc.oid, 'e'))
-)"""
-# A hardened database hides the source of its functions.
-CAN_READ_FUNCTIONS = "has_table_privilege('pg_proc', 'SELECT') AND has_table_privilege('pg_depend', 'SELECT')"
 
 
 def assign(settings: Mapping[str, str], *, is_local: bool) -> str:
@@ -59,33 +49,34 @@ def _subset(settings: Settings, names: set[str]) -> Settings:
 
 
 class PostgresBatch:
-    """Create it under the receiver's own settings. `tenant` has those with which the first entry starts."""
+    """Create it under the receiver's own settings.
+
+    `tenant` has those with which the first entry starts. `functions` is None if the receiver may not read them.
+    """
 
     def __init__(
         self,
         info: Any,
         query: Callable[[str], list[Any]],
         tenant: Settings,
+        functions: FunctionCache | None,
         *,
         checks_entries: bool,
-        can_read_functions: bool,
     ) -> None:
         self._info, self._query = info, query
-        functions_column = FUNCTIONS if can_read_functions else "NULL"
-        [(self._transaction, *values, self._table, functions, has_deferred, has_immediate)] = query(
+        function_columns = functions.columns() if functions else "NULL, NULL"
+        [(self._transaction, *values, self._table, fingerprint, bodies, has_deferred, has_immediate)] = query(
             f"SET LOCAL {MARKER} = on; {GUARD} "
-            f"SELECT {STATE}, 'holdfast_applied'::regclass::oid, {functions_column}, * FROM ({MODES}) AS modes"
+            f"SELECT {STATE}, 'holdfast_applied'::regclass::oid, {function_columns}, * FROM ({MODES}) AS modes"
         )
-        self._functions = [
-            (name, each)
-            for name, body in json.loads(functions or "[]")
-            for each in assignments(body, is_procedural=True)
-        ]
+        if functions:
+            functions.update(fingerprint, bodies)
+        self._functions = functions.changes if functions else []
         # A trigger or a nested call can run these functions in any entry.
         indirect = {change for _, change in self._functions if change[0] in TENANT_SETTINGS}
         self._indirect_local = {name for name, is_local in indirect if is_local}
         self._indirect_lasting = {name for name, _ in indirect} - self._indirect_local
-        self._checks_entries = checks_entries or bool(indirect) or not can_read_functions
+        self._checks_entries = checks_entries or bool(indirect) or functions is None
         self._constraints = Constraints(query, has_deferred, has_immediate)
         self._marker = info.parameter_status(MARKER)
         self._last_keepalive = time.monotonic()
