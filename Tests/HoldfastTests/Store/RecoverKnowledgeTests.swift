@@ -18,11 +18,15 @@ import Testing
     /// Creates a closed store with three writes for `eu` and five for `ap`, in which some pages are zeros.
     ///
     /// These are the pages of any commit with a row for which `isGone` is true.
-    private func damaged(_ isGone: (SalvagedPair) -> Bool) async throws -> Deployment {
+    private func damaged(parkingFirstWrite: Bool = false, _ isGone: (SalvagedPair) -> Bool) async throws -> Deployment {
         let deployment = try await Deployment()
         try await deployment.controller.append((1...3).map { Noise.write($0, 20) }, to: eu)
         try await deployment.controller.append((4...8).map { Noise.write($0, 20) }, to: ap)
         await deployment.controller.close()
+        if parkingFirstWrite {
+            let outcome = try Tool.run(["park", deployment.path, "--region", eu.rawValue, "--position", "1", "--yes"])
+            try #require(outcome.status == 0, "\(outcome.errorOutput)")
+        }
         let path = deployment.path + "/data.mdb"
         let file = try PageFile(File(regular: path, O_RDONLY))
         let handle = try FileHandle(forUpdating: URL(fileURLWithPath: path))
@@ -70,6 +74,15 @@ import Testing
         let wrong = StoreRecover.Overrides(queues: owners.mapValues { _ in "mars" })
         #expect(throws: HoldfastError.self) { try recover(deployment, "-wrong", wrong) }
         #expect(!FileManager.default.fileExists(atPath: deployment.path + "-wrong"))
+    }
+
+    @Test("a dead letter is recovered even if no other row gives the number of its queue")
+    func deadLetterAlone() async throws {
+        let deployment = try await damaged(parkingFirstWrite: true) { pair in
+            (1...3).allSatisfy { (try? DeadRow.read(pair.key, pair.value.span, in: .dead($0))) == nil }
+        }
+        let report = try recover(deployment, "-letter", StoreRecover.Overrides(local: "us-east-1", epoch: 1))
+        #expect(report.regions.filter(\.isNameUnknown).map(\.dead) == [1], "\(report)")
     }
 
     @Test("recover never begins with an epoch that was used before, and asks for the epoch if no row has it")

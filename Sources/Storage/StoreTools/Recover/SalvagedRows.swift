@@ -228,8 +228,10 @@ struct SalvagedRows {
     }
 
     /// The numbers that the store has assigned last, for a queue of which only dead letters and identities remain.
+    ///
+    /// If that row of the superblock is lost too, these are the numbers that every store assigns first.
     private var recentQueueNumbers: [UInt32] {
-        guard let fields = superblock[.queues] else { return [] }
+        guard let fields = superblock[.queues] else { return Array(1...UInt32(FailoverConfiguration.regionsMax)) }
         var reader = ByteReader(fields.span)
         guard let next = try? reader.number(UInt32.self, "next queue"), next > 0 else { return [] }
         return Array((1..<next).suffix(StoreLimits.databasesMax))
