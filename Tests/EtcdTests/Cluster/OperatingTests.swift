@@ -204,6 +204,8 @@ struct OperatingTests {
 
     @Test("two replicas with the same name cannot run at the same time") func sameName() async throws {
         let cluster = try await NodeCluster(members: 1, replicas: 1)
+        // A replica can be ready before it has claimed its name, and the process that claims it first keeps it.
+        try await until { try await cluster.etcd.control(["get", "", "--prefix", "--keys-only"]).contains("node/r0") }
         let directory = try TemporaryDirectory()
         let other = Node(
             "r0",
