@@ -64,10 +64,10 @@ class PostgresBatch:
         checks_entries: bool,
     ) -> None:
         self._info, self._query = info, query
-        function_columns = functions.columns() if functions else "NULL, NULL"
+        subquery = functions.subquery() if functions else "SELECT NULL, NULL"
         [(self._transaction, *values, self._table, fingerprint, bodies, has_deferred, has_immediate)] = query(
             f"SET LOCAL {MARKER} = on; {GUARD} "
-            f"SELECT {STATE}, 'holdfast_applied'::regclass::oid, {function_columns}, * FROM ({MODES}) AS modes"
+            f"SELECT {STATE}, 'holdfast_applied'::regclass::oid, * FROM ({subquery}) AS functions, ({MODES}) AS modes"
         )
         if functions:
             functions.update(fingerprint, bodies)

@@ -15,22 +15,25 @@ FUNCTIONS = """(
 # A hardened database hides the source of its functions.
 CAN_READ_FUNCTIONS = "has_table_privilege('pg_proc', 'SELECT') AND has_table_privilege('pg_depend', 'SELECT')"
 # Creating, replacing or dropping a function changes this value, which is much cheaper to compute than FUNCTIONS.
-FINGERPRINT = "(SELECT concat(count(*), ':', sum(xmin::text::bigint)) FROM pg_proc WHERE oid >= 16384)"
+FINGERPRINT = "SELECT concat(count(*), ':', sum(xmin::text::bigint)) AS fingerprint FROM pg_proc WHERE oid >= 16384"
 
 
 class FunctionCache:
     """Remembers the functions between batches, because a search of 1,000 bodies takes longer than a small batch."""
 
     def __init__(self) -> None:
-        self._fingerprint: str | None = None
+        self._fingerprint = ""
         # Each function's name, with a setting that it changes and whether that change is local.
         self.changes: list[tuple[str, tuple[str, bool]]] = []
 
-    def columns(self) -> str:
-        """The two columns for `update`. They select the functions only if those have changed."""
-        return f"{FINGERPRINT}, CASE WHEN {FINGERPRINT} <> '{self._fingerprint or ''}' THEN {FUNCTIONS} END"
+    def subquery(self) -> str:
+        """Selects the two arguments of `update`. It searches the functions only if they have changed."""
+        return (
+            f"SELECT fingerprint, CASE WHEN fingerprint <> '{self._fingerprint}' THEN {FUNCTIONS} END "
+            f"FROM ({FINGERPRINT}) AS catalog"
+        )
 
-    def update(self, fingerprint: str | None, functions: str | None) -> None:
+    def update(self, fingerprint: str, functions: str | None) -> None:
         if fingerprint != self._fingerprint:
             self.changes = [
                 (name, change)
