@@ -1,3 +1,5 @@
+// Unsafe: SQLite gets GRDB's open connection, and pointers to two local values that it does not keep.
+
 // A fork of GRDB with another build of SQLite, such as SQLCipher, lacks the module GRDBSQLite.
 #if GRDB && canImport(GRDBSQLite)
 internal import GRDB

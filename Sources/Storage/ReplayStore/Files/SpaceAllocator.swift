@@ -228,7 +228,7 @@ final class SpaceAllocator {
 
     /// Creates the file `path` with `bytes` of disk space; the data file must have no pending changes.
     ///
-    /// On a full disk, the reserve becomes that file. Its space is never released, so no other program can take it.
+    /// On a full disk, the reserve is renamed to `path`, so that no other program can take its space before the copy.
     ///
     /// - Returns: Nil if this process cannot give the file the data file's owner and group.
     func makeFileForCopy(_ path: String, bytes: Int64) throws(SystemError) -> File? {

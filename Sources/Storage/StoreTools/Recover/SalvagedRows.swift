@@ -229,7 +229,7 @@ struct SalvagedRows {
 
     /// The numbers that the store has assigned last, for a queue of which only dead letters and identities remain.
     ///
-    /// If that row of the superblock is lost too, these are the numbers that every store assigns first.
+    /// If the superblock's queue counter is lost too, these are the lowest numbers, which a store assigns first.
     private var recentQueueNumbers: [UInt32] {
         guard let fields = superblock[.queues] else { return Array(1...UInt32(FailoverConfiguration.regionsMax)) }
         var reader = ByteReader(fields.span)

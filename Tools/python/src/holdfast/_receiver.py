@@ -83,7 +83,7 @@ class Receiver:
     bodies of your functions. To see the statements, it wraps `execute` in the driver's cursor classes. An entry that
     changes its tenant costs one or two more round trips. If any of your functions sets the role or the search path,
     every entry does, because a trigger may call it. If the receiver may not read `pg_proc`, every entry does too, and
-    it recognises no change in a function.
+    it does not recognise a change of tenant that a function makes.
 
     PostgreSQL does not tell whether a change was local, so these two kinds always end with their entry. Do not cache a
     tenant that you select in these ways:
