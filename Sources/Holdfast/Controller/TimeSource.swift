@@ -42,7 +42,14 @@ extension TimeSource {
 
     /// The default implementation, which sleeps on the system's clock.
     public func sleep(milliseconds: Int64) async throws {
-        try await Task.sleep(for: .milliseconds(max(0, milliseconds)))
+        // Swift's runtime keeps the timer of a cancelled sleep until its deadline, and leaks it if that is too distant.
+        // Most timeouts are cancelled, so sleep for at most a minute at a time.
+        var left = max(0, milliseconds)
+        repeat {
+            let step = min(left, 60_000)
+            try await Task.sleep(for: .milliseconds(step))
+            left -= step
+        } while left > 0
     }
 
     /// Runs `body` with a timeout; on expiry, cancels it, waits for it to end and returns nil.
