@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Measures what a large backlog costs three replicas and one etcd member, all with their default options.
 
-It queues random values for a region that receives nothing, and then acknowledges them. The files are below TMPDIR."""
+It queues random values for a region that receives nothing, and then acknowledges them. It needs etcd and pgrep. The
+files are below TMPDIR."""
 
 import argparse
 import base64
