@@ -42,8 +42,8 @@ extension TimeSource {
 
     /// The default implementation, which sleeps on the system's clock.
     public func sleep(milliseconds: Int64) async throws {
-        // Swift's runtime keeps the timer of a cancelled sleep until its deadline, and leaks it if that is too distant.
-        // Most timeouts are cancelled, so sleep for at most a minute at a time.
+        // Swift's runtime frees the timer of a cancelled sleep only at its deadline, and never if the deadline
+        // overflows. Most timeouts are cancelled, so sleep in steps of one minute to free their timers promptly.
         var left = max(0, milliseconds)
         repeat {
             let step = min(left, 60_000)
