@@ -23,7 +23,7 @@ GOLDEN = pathlib.Path(__file__).with_name("released")
 VARYING = re.compile(
     r"(?i).*(AtMs|nowMs|beforeMs|oldestMs|silen(t|ce)Ms|agoMs|SeenMs|createdMs|UpMs|timeMs|index|digest|uuid|bytes.*"
     r"|seconds|storeId|lastTransaction|checksum|sha256|lag|movedMs|TickMs|chain|redelivered|openedBy|madeMs|elapsedMs"
-    r"|pendingMs|slowOperations|slowMs|calmMs|failingMs|isObserved)"
+    r"|pendingMs|slowOperations|slowMs|calmMs|failingMs|isObserved|applied)"
 )
 TOOL_ADVICE = "'holdfast replay' delivers a queue, and 'holdfast region limits' changes the limits."
 PARKING_ADVICE = (
@@ -138,6 +138,13 @@ set-limits {"region":"ap","entries":2,"overflow":"dropOldest"} | set-limits {"re
 drop-excess {"region":"ap"} | lease {"region":"us"} | fail {"region":"eu"} | fail {"region":"us","to":"eu","epoch":1}
 readmit {"region":"us"} | heartbeat {"region":"us"} | readmit {"region":"us"} | switchover {"region":"us","epoch":9}
 switchover {"region":"us"} | set-lease {"leaseMs":1000} | accept-clock
+create {"local":"us","regions":["us"]} | create {} | member | forget {"member":"gone"} | forget {} | raise-version
+mark-resync {"region":"eu"} | clear-resync {"region":"eu"} | append {"regions":["eu"]} @8-9
+remove {"action":"drop","region":"eu","queue":2,"positions":[[8,8]]} | remove {"action":"x"} | wal-start
+configure {"remove":["ap"]} | configure {"remove":["ap"],"force":true} | ack {"region":"eu","through":9}
+clear-resync {"region":"eu"} | wal-start | wal-verify
+wal-append {"region":"us","log":1,"base":{"index":0,"tag":0},"fence":0,"raisesFence":true}
+wal-reset | wal-skip {"region":"eu"} | wal-stop
 """
 
 SUBCOMMANDS = """
@@ -254,15 +261,20 @@ class ReleasedTest(ProgramTest):
             del content[0]["history"]
         return {"status": response.status, "type": response.type, "body": content}
 
-    def test_routes(self) -> None:
+    def start_leader(self) -> Node:
+        """Starts a replica, and waits for its election and its first report, which some responses show."""
         node = self.replica()
         until(lambda: node.get("/status").json["leader"] and node.get("/status").json["replicas"][0]["address"])
+        return node
+
+    def test_routes(self) -> None:
+        node = self.start_leader()
         # The replica asks for the size of etcd in the background.
         until(lambda: node.get("/status").json["log"]["members"][0].get("space"))
         self.compare("routes", [{"request": step} | self.route(node, step) for step in steps(ROUTES)])
 
     def test_socket(self) -> None:
-        node = self.replica()
+        node = self.start_leader()
         node.post("/configure", DEPLOYMENT)
         answers = [ask_socket(node.socket_directory, "\n".join(split_input(step))) for step in steps(SOCKET)]
         self.compare(
