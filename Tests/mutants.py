@@ -606,6 +606,20 @@ MUTANTS = [
         "SimulationTests/expiry",
     ),
     (
+        "format: the plausible times of a committed append end earlier",
+        REPLICA + "StateMachine/CommittedAppend.swift",
+        "time.milliseconds < 7_258_118_400_000",
+        "@ - (ON ? 1 : 0)",
+        "ReplicatedFormatTests",
+    ),
+    (
+        "format: the list of unqueued writes holds one region less",
+        STORE + "Write/StoreTransaction+Committed.swift",
+        "UnqueuedWrites.recordsMax - 1",
+        "@ - (ON ? 1 : 0)",
+        "ReplicatedFormatTests",
+    ),
+    (
         "format: a rule begins one command version later",
         "Sources/Holdfast/Commands/FailoverCommand.swift",
         "static let stuckVersion: UInt32 = 8",

@@ -30,6 +30,11 @@ import Testing
         #expect(missing == [])
     }
 
+    @Test("an application's appends are in a fixture") func committedAppends() throws {
+        let kinds = try logs.flatMap(\.commands).map { try CommandEnvelope(decoding: $0.entry.command).kind }
+        #expect(Set(kinds).contains(CommittedAppend.kind))
+    }
+
     @Test("every kind of note is in a fixture, with a value for every property") func notes() throws {
         let complete = try logs.flatMap(\.notes).compactMap(Note.decode).filter { !Self.containsNil($0) }
         let kinds = Set(complete.compactMap { Mirror(reflecting: $0).children.first?.label })

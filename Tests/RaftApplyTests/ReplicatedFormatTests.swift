@@ -106,7 +106,7 @@ import Testing
     /// Formats an outcome as a fixture does, without the message, which may differ between releases.
     private static func text(_ outcome: ProposalOutcome) throws -> String {
         guard case .executed(let bytes) = outcome else { return "\(outcome)" }
-        return try RaftRows.Outcome(decoding: bytes.span).agreed.hex
+        return bytes.isEmpty ? "none" : try RaftRows.Outcome(decoding: bytes.span).agreed.hex
     }
 
     private static func trailer(of path: String) throws -> String {

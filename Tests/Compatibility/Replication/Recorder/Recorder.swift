@@ -48,11 +48,15 @@ import Foundation
         )
     }
 
-    /// Records an entry; returns nil unless its command was executed.
+    /// Records an entry; returns nil unless its command was executed and has an outcome.
     @discardableResult func apply(_ envelope: CommandEnvelope) async throws -> FailoverOutcome? {
         let outcome = try await machine.apply([addEntry(envelope.encoded())])[0].outcome
         guard case .executed(let bytes) = outcome else {
             try await addLine(outcome: "\(outcome)")
+            return nil
+        }
+        guard !bytes.isEmpty else {
+            try await addLine(outcome: "none")
             return nil
         }
         let row = try RaftRows.Outcome(decoding: bytes.span)

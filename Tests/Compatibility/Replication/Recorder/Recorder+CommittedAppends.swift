@@ -1,0 +1,89 @@
+#if !RELEASE_1_1_0 && !RELEASE_1_2_0
+@testable import Holdfast
+@testable import RaftApply
+@testable import ReplayFormat
+
+// An application's appends are not in the engine's log, but members of different releases must still derive the same
+// state from them. The fixture therefore has the envelopes that each member builds for those calls.
+
+extension Recorder {
+    /// Records a call of `RaftPlug.apply(appending:to:at:time:)`.
+    func commit(_ writes: [NewWrite] = [.put("k", "v")], to regions: [RegionID], time: Timestamp? = nil) async throws {
+        try await apply(CommandEnvelope(decoding: CommittedAppend(writes, to: regions, time: time ?? now).encoded()))
+    }
+
+    func recordCommittedAppends() async throws {
+        try await emptyQueues()
+        try await commitWithEachKindOfTime()
+        try await commitBeyondLimits()
+        try await commitUnqueuedWrites()
+        try await probeUnqueuedList()
+    }
+
+    private func commitWithEachKindOfTime() async throws {
+        var deletion = NewWrite.delete("k")
+        deletion.clock = [1, 2]
+        deletion.timestamp = Timestamp(milliseconds: 9)
+        // From this time on, a member uses the log's time instead of the entry's.
+        let year2200 = Timestamp(milliseconds: 7_258_118_400_000)
+        for time in [now.advanced(by: 500), now.advanced(by: -500), year2200.advanced(by: -1), year2200] {
+            try await commit(to: ["eu"], time: time)
+            try await commit([.put("k", "v"), deletion], to: Self.regions, time: time)
+        }
+        try await emptyQueues()
+    }
+
+    private func commitBeyondLimits() async throws {
+        for var limits in [QueueLimits(entriesMax: 2), QueueLimits(bytesMax: 5), QueueLimits(ageMaxMilliseconds: 15)] {
+            for dropsOldest in [false, true] {
+                limits.overflow = dropsOldest ? .dropOldest : .reject
+                try await run(.setLimits("eu", limits))
+                try await fillAndEmptyQueues()
+            }
+        }
+        try await run(.setLimits("eu", QueueLimits(overflow: .dropOldest)))
+        try await run(.setTotalLimits(TotalLimits(entriesMax: 4)))
+        try await fillAndEmptyQueues()
+        try await run(.setTotalLimits(.unlimited))
+    }
+
+    private func fillAndEmptyQueues() async throws {
+        for _ in 0..<4 {
+            // Only a command advances the log's time, by which entries expire.
+            try await run(.heartbeat("us"))
+            try await commit(to: ["eu", "ap"], time: now.advanced(by: 10))
+        }
+        try await emptyQueues()
+    }
+
+    private func commitUnqueuedWrites() async throws {
+        let oversized = NewWrite.put(Array(repeating: 1, count: OutstandingWrite.keySizeMax + 1), [])
+        try await commit([.put("a", "v"), oversized, .put("b", "v")], to: ["eu", "af"])
+        // The first addition marks the region. The second gives it another queue, and so its writes another origin.
+        for _ in 0..<2 {
+            try await configure(Self.regions + ["af"])
+            try await commit(to: ["af"])
+            try await emptyQueues()
+            try await configure(Self.regions)
+        }
+    }
+
+    /// The digest omits the list of unqueued writes, but `clearResync` accepts an unknown region only if it is listed.
+    private func probeUnqueuedList() async throws {
+        try await run(.clearResync("before-configuration"))
+        _ = try await startWAL()
+        try await commit(to: ["eu", "during-wal"])
+        try await run(.wal(.stop))
+        try await run(.clearResync("during-wal"))
+
+        // A full list evicts the region whose count has been unchanged for the longest time.
+        let regions = (0..<UnqueuedWrites.recordsMax).map { RegionID(stringLiteral: "unknown-\($0)") }.sorted()
+        try await commit(to: regions)
+        try await commit(to: [regions[0]])
+        try await commit(to: ["one-too-many"])
+        try await run(.clearResync(regions[0]))
+        try await run(.clearResync(regions[1]), refusedWith: .unknownRegion)
+        try await run(.clearResync(regions[2]))
+    }
+}
+#endif
