@@ -43,6 +43,7 @@ CHANGED: list[tuple[str, str]] = [
     ("may have been sent without an", "may have been sent or moved without an"),
     ("'holdfast drop'. That was", "'holdfast drop'. The region has it only if it had been sent before that. That was"),
     ('--region ap=URL"', '--region ap=URL, or add the region to the file of --config"'),
+    ("is missing.. Nothing", "is missing. Nothing"),
     # New parameters and members.
     ("'lease', 'append', 'wal-start'", "'lease', 'lead', 'append', 'wal-start'"),
     ("--to-region ap --format jsonl --yes", "--to-region ap --format jsonl --through 9 --yes"),

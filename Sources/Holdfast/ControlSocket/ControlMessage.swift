@@ -153,9 +153,11 @@ extension NewWrite {
 extension HoldfastError {
     /// The error for a message that does not follow the protocol.
     static func malformed(_ why: String) -> Self {
-        Self(
+        // A reason from the HTTP API's parsers already ends with a full stop.
+        let sentence = why.last == "." ? why : why + "."
+        return Self(
             code: .malformedRequest,
-            message: "The message is malformed: \(why). Nothing was changed. See the article 'The control socket'."
+            message: "The message is malformed: \(sentence) Nothing was changed. See the article 'The control socket'."
         )
     }
 }
