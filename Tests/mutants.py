@@ -1540,6 +1540,13 @@ MUTANTS = [
         "CompactionTests/idle",
     ),
     (
+        "compaction: the last reference closes the old file",
+        STORE + "Compaction/DataFileSwap.swift",
+        "async { old.close() }",
+        "async { if !ON { old.close() } }",
+        "CompactionTests/oldFile",
+    ),
+    (
         "compaction: the file is replaced during a read",
         STORE + "Compaction/DataFileSwap.swift",
         "waitForReads(), try",

@@ -2,6 +2,7 @@
 
 private import CHoldfastPlatform
 private import Glibc
+private import Synchronization
 
 /// A call to the operating system that failed.
 package struct SystemError: Error, Sendable, Hashable, CustomStringConvertible {
@@ -43,6 +44,7 @@ package struct FileIdentity: Sendable, Hashable {
 @safe package final class File: Sendable {
     package let descriptor: CInt
     package let path: String
+    private let isClosed = Atomic(false)
 
     /// Opens `path` with the `flags` of `open(2)`; only its owner can use a new file.
     package init(_ path: String, _ flags: CInt) throws(SystemError) {
@@ -89,8 +91,11 @@ package struct FileIdentity: Sendable, Hashable {
         self.path = path
     }
 
-    deinit {
-        if descriptor > 2 { Glibc.close(descriptor) }
+    deinit { close() }
+
+    /// Closes the file on this thread, even if other references remain; none of them may use the file afterwards.
+    package func close() {
+        if descriptor > 2, !isClosed.exchange(true, ordering: .relaxed) { Glibc.close(descriptor) }
     }
 
     private func check(_ call: String, _ result: Int) throws(SystemError) {

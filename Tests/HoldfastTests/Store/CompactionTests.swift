@@ -58,6 +58,22 @@ import Testing
         #expect(try StoreCheck.run(deployment.path, level: .deep).findings.isEmpty)
     }
 
+    @Test("the old file is closed even if a reference to it remains", arguments: [false, true])
+    func oldFile(isDiskFull: Bool) async throws {
+        let deployment = try await drained()
+        let store = deployment.controller.store
+        let old = try await store.transact { $0.core.space.file }
+        func linkTarget() -> String? {
+            try? FileManager.default.destinationOfSymbolicLink(atPath: "/proc/self/fd/\(old.descriptor)")
+        }
+        let path = try #require(linkTarget())
+        store.groupCommit.hasRunOutOfSpace.withLock { $0 = isDiskFull }
+        try await compact(deployment)
+        // On a disk with room, the file is closed in the background, and closing the store waits for that.
+        if !isDiskFull { await deployment.controller.close() }
+        withExtendedLifetime(old) { #expect(linkTarget() != path + " (deleted)") }
+    }
+
     @Test("a user whom an ACL lets read the data file can read the new one", .integration(needs: "setfacl"))
     func accessControlList() async throws {
         let deployment = try await drained()

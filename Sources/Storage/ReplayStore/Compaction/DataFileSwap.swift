@@ -128,11 +128,11 @@ struct DataFileSwap {
 
     /// Closes the old file, which frees its space.
     ///
-    /// That is slow for a large file, so calls wait for it only if the next transaction may need the space.
-    private func closeOldFile(_ old: consuming File) {
+    /// That is slow for a large file, so calls wait for it only if the next transaction may need the space. The call
+    /// of `close()` is explicit, because in an optimised build the writer thread can hold the last reference.
+    private func closeOldFile(_ old: File) {
         let hasRoom = core.space.bytesForCopy > 2 * StoreLimits.fanOutBytesMax
-        guard hasRoom, !store.groupCommit.hasRunOutOfSpace.withLock({ $0 }) else { return }
-        let kept = Lock<File?>(old)
-        store.readQueue.async { _ = kept.withLock { $0.take() } }
+        guard hasRoom, !store.groupCommit.hasRunOutOfSpace.withLock({ $0 }) else { return old.close() }
+        store.readQueue.async { old.close() }
     }
 }
