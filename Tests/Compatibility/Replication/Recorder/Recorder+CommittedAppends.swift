@@ -24,7 +24,7 @@ extension Recorder {
         var deletion = NewWrite.delete("k")
         deletion.clock = [1, 2]
         deletion.timestamp = Timestamp(milliseconds: 9)
-        // From this time on, a member uses the log's time instead of the entry's.
+        // A member replaces a time in or after 2200 with the log's time.
         let year2200 = Timestamp(milliseconds: 7_258_118_400_000)
         for time in [now.advanced(by: 500), now.advanced(by: -500), year2200.advanced(by: -1), year2200] {
             try await commit(to: ["eu"], time: time)
@@ -59,7 +59,7 @@ extension Recorder {
     private func commitUnqueuedWrites() async throws {
         let oversized = NewWrite.put(Array(repeating: 1, count: OutstandingWrite.keySizeMax + 1), [])
         try await commit([.put("a", "v"), oversized, .put("b", "v")], to: ["eu", "af"])
-        // The first addition marks the region. The second gives it another queue, and so its writes another origin.
+        // The first addition marks the region as needing a resync. After the second, its writes get another origin.
         for _ in 0..<2 {
             try await configure(Self.regions + ["af"])
             try await commit(to: ["af"])
@@ -70,13 +70,15 @@ extension Recorder {
 
     /// The digest omits the list of unqueued writes, but `clearResync` accepts an unknown region only if it is listed.
     private func probeUnqueuedList() async throws {
+        // This region has been listed since the first append in main.swift.
         try await run(.clearResync("before-configuration"))
         _ = try await startWAL()
         try await commit(to: ["eu", "during-wal"])
         try await run(.wal(.stop))
         try await run(.clearResync("during-wal"))
 
-        // A full list evicts the region whose count has been unchanged for the longest time.
+        // A full list evicts the region whose count has been unchanged for the longest time. An append lists its
+        // regions in byte order.
         let regions = (0..<UnqueuedWrites.recordsMax).map { RegionID(stringLiteral: "unknown-\($0)") }.sorted()
         try await commit(to: regions)
         try await commit(to: [regions[0]])
