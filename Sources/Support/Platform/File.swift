@@ -38,7 +38,7 @@ package struct FileIdentity: Sendable, Hashable {
     package let inode: UInt64
 }
 
-/// An open file, which is closed when the last reference is released.
+/// An open file, which is closed by ``close()``, or when the last reference is released.
 ///
 /// Every descriptor is opened with `O_CLOEXEC`, so that a program started by this process does not inherit it.
 @safe package final class File: Sendable {
@@ -94,6 +94,8 @@ package struct FileIdentity: Sendable, Hashable {
     deinit { close() }
 
     /// Closes the file on this thread, even if other references remain; none of them may use the file afterwards.
+    ///
+    /// Standard input, output and error stay open.
     package func close() {
         if descriptor > 2, !isClosed.exchange(true, ordering: .relaxed) { Glibc.close(descriptor) }
     }

@@ -67,6 +67,7 @@ import Testing
             try? FileManager.default.destinationOfSymbolicLink(atPath: "/proc/self/fd/\(old.descriptor)")
         }
         let path = try #require(linkTarget())
+        try #require(path.hasSuffix("/data.mdb"))
         store.groupCommit.hasRunOutOfSpace.withLock { $0 = isDiskFull }
         try await compact(deployment)
         // On a disk with room, the file is closed in the background, and closing the store waits for that.
