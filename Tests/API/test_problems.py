@@ -222,6 +222,8 @@ class ProblemTest(RestoringTest):
         with mock.patch.dict(os.environ, ETCD_QUOTA_BACKEND_BYTES=str(8 << 20)):
             node, other = self.replica(), self.replica(name="r2")
         node.post("/configure", DEPLOYMENT)
+        # Once etcd is full, only a failed request to its registered address shows that r2 is down.
+        until(lambda: sum(bool(row.get("address")) for row in node.get("/status").json["replicas"]) == 2)
         other.stop(signal.SIGTERM)
         put = ["etcdctl", "--endpoints", self.etcd, "put", "filler"]
         status = [*put[:3], "endpoint", "status", "-w", "json"]
@@ -236,6 +238,7 @@ class ProblemTest(RestoringTest):
         until(lambda: b"space" in subprocess.run(put, input=b"x" * 500_000, capture_output=True, check=False).stderr)
         self.reported(node, "logRejectsWrites", 75)
         until(lambda: node.get("/status").json["replicas"][0]["silentMs"] > 10_000, pause=0.5)
+        until(lambda: any((row.get("contact") or {}).get("failure") for row in node.get("/status").json["replicas"]))
         self.assertEqual(re.findall(r"[Rr]eplica (r\d) (?:has not reported|is unknown)", node.problems()), ["r2"])
         with self.etcd_outage():
             shutil.rmtree(other.directory)
