@@ -24,7 +24,7 @@ extension Recorder {
         var deletion = NewWrite.delete("k")
         deletion.clock = [1, 2]
         deletion.timestamp = Timestamp(milliseconds: 9)
-        // A member replaces a time in or after 2200 with the log's time.
+        // A member replaces a timestamp in the year 2200 or later with the log's time.
         let year2200 = Timestamp(milliseconds: 7_258_118_400_000)
         for time in [now.advanced(by: 500), now.advanced(by: -500), year2200.advanced(by: -1), year2200] {
             try await commit(to: ["eu"], time: time)
@@ -49,7 +49,7 @@ extension Recorder {
 
     private func fillAndEmptyQueues() async throws {
         for _ in 0..<4 {
-            // Only a command advances the log's time, by which entries expire.
+            // Expiry uses the log's time. An application's append does not advance it, but a heartbeat does.
             try await run(.heartbeat("us"))
             try await commit(to: ["eu", "ap"], time: now.advanced(by: 10))
         }
@@ -68,7 +68,9 @@ extension Recorder {
         }
     }
 
-    /// The digest omits the list of unqueued writes, but `clearResync` accepts an unknown region only if it is listed.
+    /// Checks the list of unqueued writes through `clearResync`, because the digest does not cover that list.
+    ///
+    /// For a region that is not configured, the command succeeds only if the region is in the list.
     private func probeUnqueuedList() async throws {
         // This region has been listed since the first append in main.swift.
         try await run(.clearResync("before-configuration"))
@@ -77,8 +79,7 @@ extension Recorder {
         try await run(.wal(.stop))
         try await run(.clearResync("during-wal"))
 
-        // A full list evicts the region whose count has been unchanged for the longest time. An append lists its
-        // regions in byte order.
+        // A full list evicts its least recently updated region. One append updates its regions in byte order.
         let regions = (0..<UnqueuedWrites.recordsMax).map { RegionID(stringLiteral: "unknown-\($0)") }.sorted()
         try await commit(to: regions)
         try await commit(to: [regions[0]])
