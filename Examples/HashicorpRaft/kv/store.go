@@ -50,30 +50,44 @@ type Replication struct {
 
 // A Store is one member of the cluster.
 type Store struct {
-	config Config
-	fsm    *fsm
-	logs   *raftboltdb.BoltStore
-	raft   *raft.Raft
-	closed chan struct{}
+	config    Config
+	fsm       *fsm
+	logs      *raftboltdb.BoltStore
+	snapshots *raft.FileSnapshotStore
+	raft      *raft.Raft
+	closed    chan struct{}
 }
 
 // Open starts a member with the data in its directory.
 func Open(config Config) (*Store, error) {
+	s := newStore(config)
+	if err := s.open(s.startRaft); err != nil {
+		return nil, err
+	}
+	go s.connectWhenEnabled()
+	return s, nil
+}
+
+func newStore(config Config) *Store {
 	s := &Store{config: config, closed: make(chan struct{})}
 	s.fsm = &fsm{
 		scratch: filepath.Join(config.Dir, "scratch"),
 		enabled: make(chan struct{}),
 		state:   state{Values: map[string]string{}},
 	}
+	return s
+}
+
+// open opens the member's data, and then calls runEngine. It closes the store if a step fails.
+func (s *Store) open(runEngine func() error) error {
 	// The plug comes before the engine, which restores a snapshot while it starts.
-	for _, step := range []func() error{s.openDir, s.openPlug, s.startRaft} {
+	for _, step := range []func() error{s.openDir, s.openPlug, runEngine} {
 		if err := step(); err != nil {
 			s.Close()
-			return nil, err
+			return err
 		}
 	}
-	go s.connectWhenEnabled()
-	return s, nil
+	return nil
 }
 
 func (s *Store) openDir() (err error) {
@@ -81,6 +95,9 @@ func (s *Store) openDir() (err error) {
 		return err
 	}
 	if s.logs, err = raftboltdb.NewBoltStore(filepath.Join(s.config.Dir, "raft.db")); err != nil {
+		return err
+	}
+	if s.snapshots, err = raft.NewFileSnapshotStore(s.config.Dir, 2, os.Stderr); err != nil {
 		return err
 	}
 	// This process has the log's lock now, so any temporary files are left from a crash.
@@ -111,24 +128,25 @@ func plugName(id string) string {
 }
 
 func (s *Store) startRaft() error {
-	snapshots, err := raft.NewFileSnapshotStore(s.config.Dir, 2, os.Stderr)
-	if err != nil {
-		return err
-	}
 	cache, err := raft.NewLogCache(512, s.logs)
 	if err != nil {
 		return err
 	}
-	s.raft, err = raft.NewRaft(s.config.Raft, s.fsm, cache, s.logs, snapshots, s.config.Transport)
+	s.raft, err = raft.NewRaft(s.config.Raft, s.fsm, cache, s.logs, s.snapshots, s.config.Transport)
 	if err != nil || !s.config.Bootstrap {
 		return err
 	}
-	self := raft.Server{ID: s.config.Raft.LocalID, Address: s.config.Transport.LocalAddr()}
-	err = s.raft.BootstrapCluster(raft.Configuration{Servers: []raft.Server{self}}).Error()
+	err = s.raft.BootstrapCluster(s.soleVoter()).Error()
 	if errors.Is(err, raft.ErrCantBootstrap) {
 		return nil
 	}
 	return err
+}
+
+// soleVoter returns a configuration that consists of this member.
+func (s *Store) soleVoter() raft.Configuration {
+	self := raft.Server{ID: s.config.Raft.LocalID, Address: s.config.Transport.LocalAddr()}
+	return raft.Configuration{Servers: []raft.Server{self}}
 }
 
 // Close stops the engine, and then the plug. Call it once.

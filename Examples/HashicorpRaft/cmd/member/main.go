@@ -21,6 +21,7 @@ var (
 	httpAddress = flag.String("http", "127.0.0.1:8001", "the address of the API, which also identifies the member")
 	raftAddress = flag.String("raft", "127.0.0.1:9001", "the address for Raft")
 	bootstrap   = flag.Bool("bootstrap", false, "start a new cluster with this member")
+	recovery    = flag.Bool("recover", false, "make this member the only voter after a lost quorum, and exit")
 	cluster     = flag.String("cluster", "raftkv", "the name of the deployment")
 	remote      = flag.String("remote", "", `the URL of the region "eu"; without it, the member has no plug`)
 )
@@ -50,6 +51,10 @@ func run() error {
 			Remote:  []string{"eu"},
 			Sinks:   map[string]string{"eu": *remote},
 		}
+	}
+	// The member exits after a recovery, so that the flag cannot stay in a service's command and split the cluster.
+	if *recovery {
+		return kv.Recover(config)
 	}
 	store, err := kv.Open(config)
 	if err != nil {
