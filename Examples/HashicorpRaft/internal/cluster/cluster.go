@@ -8,6 +8,7 @@ import (
 	"math/rand"
 	"net"
 	"os"
+	"path/filepath"
 	"strings"
 	"time"
 )
@@ -163,11 +164,31 @@ func (c *Cluster) OnLeader(method, path, body string, result any) {
 // Start starts the member with the data that it has.
 func (m *Member) Start(flags ...string) {
 	c := m.cluster
+	m.start(c.Program, "/status", append(m.withOwnFlags(flags...), c.Flags...)...)
+}
+
+// Recover makes the stopped member the only voter, with the command that an operator uses.
+func (m *Member) Recover() {
+	c := m.cluster
+	c.run(filepath.Join(c.programs, "member"), m.withOwnFlags("-recover", "-http", m.Address)...)
+}
+
+func (m *Member) withOwnFlags(flags ...string) []string {
+	c := m.cluster
 	flags = append(flags, "-dir", m.dataPath(), "-raft", m.raftAddress)
 	if !c.WithoutPlug {
 		flags = append(flags, "-remote", "http://"+c.Region.Address+"/batches")
 	}
-	m.start(c.Program, "/status", append(flags, c.Flags...)...)
+	return flags
+}
+
+// SaveData copies the directory of the stopped member, as a snapshot of its volume would.
+func (m *Member) SaveData() { m.cluster.run("cp", "-a", m.dataPath(), m.dataPath()+".saved") }
+
+// RestoreData kills the member, and replaces its directory with the copy that SaveData has made.
+func (m *Member) RestoreData() {
+	m.Wipe()
+	m.cluster.Check(os.Rename(m.dataPath()+".saved", m.dataPath()))
 }
 
 // Call repeats a request to the member's plug until it succeeds.

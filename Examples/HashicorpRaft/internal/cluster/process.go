@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -43,6 +44,16 @@ func (p *Process) start(program, readyPath string, args ...string) {
 	p.command = command
 	p.exited = exited
 	c.Await(p.Name+" to start", func() error { return p.Do("GET", readyPath, "", nil) })
+}
+
+// run waits for a command, and requires that it succeeds.
+func (c *Cluster) run(program string, args ...string) {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	command := exec.CommandContext(ctx, program, args...)
+	if output, err := command.CombinedOutput(); err != nil {
+		c.t.Fatalf("%v has ended with %v:\n%s", command, err, output)
+	}
 }
 
 // PID identifies the running process.

@@ -49,9 +49,15 @@ func victim(t *testing.T, c *cluster.Cluster, round int) *cluster.Member {
 	return m
 }
 
-func restartAll(c *cluster.Cluster) {
+func restartAll(c *cluster.Cluster) { restartAllAfter(c, func(*cluster.Member) {}) }
+
+// restartAllAfter kills all members, calls prepare for each of them while none runs, and starts them again.
+func restartAllAfter(c *cluster.Cluster, prepare func(*cluster.Member)) {
 	for _, m := range c.Members {
 		m.Kill()
+	}
+	for _, m := range c.Members {
+		prepare(m)
 	}
 	for _, m := range c.Members {
 		m.Start()
