@@ -47,11 +47,22 @@ def objects(module: Path) -> list[Path]:
     return [module / f"{Path(source).name}.o" for source in json.loads(outputs.read_text()) if source]
 
 
+def has_committed_appends(built: Path) -> bool:
+    """Whether a finished build has RaftPlug.apply(appending:to:at:time:), which came together with checkAppend."""
+    return b"checkAppend" in raft_apply_module(built).read_bytes()
+
+
+def raft_apply_module(built: Path) -> Path:
+    module = built / "Modules/RaftApply.swiftmodule"
+    if not module.exists():
+        raise SystemExit(f"'{built}' has no build of RaftApply. Name a directory such as .build-tests/release.")
+    return module
+
+
 def link(folder: str, built: Path, program: Path, *flags: str) -> Path:
     """Compiles the Swift files of a folder against a finished build, and returns the program."""
-    if not (built / "Modules/RaftApply.swiftmodule").exists():
-        raise SystemExit(f"'{built}' has no build of RaftApply. Name a directory such as .build-tests/release.")
-    command = ["swiftc", "-swift-version", "6", "-wmo", "-module-name", folder, "-I", str(built / "Modules"), *flags]
+    imports = raft_apply_module(built).parent
+    command = ["swiftc", "-swift-version", "6", "-wmo", "-module-name", folder, "-I", str(imports), *flags]
     # The names of the modules differ between releases, so they come from SwiftPM's description of the build.
     description = json.loads((built / "description.json").read_text())
     (compilation,) = (each for each in description["swiftCommands"].values() if each["moduleName"] == "RaftApply")

@@ -7,7 +7,9 @@ decide who leads and whose snapshot a member installs.
 import asyncio
 import itertools
 import shutil
+import time
 from pathlib import Path
+from typing import NamedTuple
 
 TIMEOUT_SECONDS = 120
 
@@ -20,19 +22,45 @@ class Stopped(Exception):
     """The member was stopped before it responded, so the outcome of the request is unknown."""
 
 
+class Identity(NamedTuple):
+    origin: str
+    incarnation: int
+    sequence: int
+
+
+class QueueEntry(NamedTuple):
+    position: int
+    key: str
+    identity: Identity
+
+
+def parse_entry(word: str) -> QueueEntry:
+    position, key, origin, incarnation, sequence = word.split(":")
+    return QueueEntry(int(position), key, Identity(origin, int(incarnation), int(sequence)))
+
+
 class Engine:
     def __init__(self, directory: Path, mode: str, tasks: asyncio.TaskGroup) -> None:
         self.directory = directory
         self.mode = mode
         self.tasks = tasks
+        # Each entry is stored as the line that makes a member apply it.
         self.log: list[str] = []
         self.members = [Member(f"n{number}", self) for number in (1, 2, 3)]
-        # The entries that the leaders have replayed, as POSITION:SEQUENCE.
-        self.delivered: set[str] = set()
+        # The entries that the leaders have replayed.
+        self.delivered: set[QueueEntry] = set()
 
-    def commit(self, entry: str) -> None:
-        self.log.append(entry)
-        self.broadcast(f"apply {len(self.log)} {entry}")
+    def commit_proposal(self, entry: str) -> None:
+        """Commits an entry that a plug has proposed."""
+        self.commit("apply", entry)
+
+    def commit_write(self, key: str) -> None:
+        """Commits an entry of the application, for which each member calls apply(appending:to:at:time:)."""
+        self.commit("apply-append", f"{time.time_ns() // 1_000_000} {key}")
+
+    def commit(self, callback: str, arguments: str) -> None:
+        self.log.append(f"{callback} {len(self.log) + 1} {arguments}")
+        self.broadcast(self.log[-1])
 
     def broadcast(self, line: str) -> None:
         for member in self.members:
@@ -75,8 +103,8 @@ class Member:
             )
         if self.snapshot:
             self.send(f"restore {self.snapshot.name}")
-        for index, entry in enumerate(self.engine.log[self.snapshot_index :], self.snapshot_index + 1):
-            self.send(f"apply {index} {entry}")
+        for line in self.engine.log[self.snapshot_index :]:
+            self.send(line)
         self.is_running = True
         self.reader = self.engine.tasks.create_task(self.read())
 
@@ -126,10 +154,10 @@ class Member:
 
     def handle(self, kind: str, *words: str) -> None:
         if kind == "propose":
-            self.engine.commit(words[0])
+            self.engine.commit_proposal(words[0])
         elif kind == "delivered":
             self.batches += 1
-            self.engine.delivered.update(words)
+            self.engine.delivered.update(map(parse_entry, words))
         elif kind == "response":
             self.pending.pop(int(words[0])).set_result(" ".join(words[1:]))
         elif self.is_running:
