@@ -109,6 +109,9 @@ final class LogClock: Sendable {
         return min(max(state.offset, agreed.lowerBound), agreed.upperBound + state.skew + slackMilliseconds)
     }
 
+    /// Whether a command has been applied, so that ``now`` no longer uses the wall clock.
+    var hasLogTime: Bool { state.withLock { $0.applied.milliseconds != 0 } }
+
     /// The time for a proposal, and how far it is ahead of the last applied entry.
     var now: (time: Timestamp, elapsedMilliseconds: Int64) {
         state.withLock { state in

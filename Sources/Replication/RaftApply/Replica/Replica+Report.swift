@@ -92,9 +92,7 @@ extension Replica {
     /// Makes sure that the clock has the log's time, before a proposal that began at `started` gets its timestamp.
     func confirmTime(since started: Int64) async throws(HoldfastError) {
         // Only the first command of the log may use the wall clock, not the first one of an empty replica.
-        if stateMachine.applied.index == 0, progress.withLock({ $0.catchUpIndex == nil }) {
-            try await waitUntilApplied(try await engine.barrier(), since: started)
-        }
+        if !clock.hasLogTime { try await waitUntilApplied(try await engine.barrier(), since: started) }
         // After all members were down, the log's time must jump before the first write. Otherwise that write would seem
         // to be as old as the outage.
         guard clock.source.wallMilliseconds - clock.now.time.milliseconds > 2000 else { return }
