@@ -60,7 +60,7 @@ final class Cluster: Sendable {
     var outage: Outage? { state.withLock { $0.outage } }
     /// The highest etcd revision that any response has reported so far.
     var revisionSeen: Int64 { state.withLock { $0.revisionSeen } }
-    /// etcd's cluster ID as of the last ``EtcdLog/identity()``; nil before the first.
+    /// The ID of the etcd cluster that has the log; nil while that is not known.
     var id: UInt64? {
         get { state.withLock { $0.id } }
         set { state.withLock { $0.id = newValue } }
@@ -152,6 +152,10 @@ final class Cluster: Sendable {
             // Stop shortly before the deadline: another attempt would only time out, and hide the real error.
             let isOver = !failure.isRetryable || isClosed || Task.isCancelled || .now + pause >= deadline
             if isOver {
+                // Another cluster may refuse this user for good, so the next request must not stay with that member.
+                if failure.effect == .unsent, !Task.isCancelled, isUnverified(connection) {
+                    failOver(from: connection, failure)
+                }
                 // A timeout or a lost connection does not show the cause, so report the diagnosis of an earlier attempt
                 // instead.
                 if failure.isUnexplained, let explained { failure = failure.explained(by: explained) }
@@ -179,7 +183,11 @@ final class Cluster: Sendable {
         while true {
             let token = try await tokens?.token(connection, timeout ?? configuration.attemptTimeout)
             do {
-                return try await body(connection, Call(timeout: timeout, token: token, needsLeader: needsLeader))
+                let call = Call(timeout: timeout, token: token, needsLeader: needsLeader)
+                try await verifyMembership(of: connection, call)
+                let reply = try await body(connection, call)
+                try checkMembership(of: connection)
+                return reply
             } catch let error as CallFailure where error.reason == .badToken {
                 // Without credentials, no token can be obtained, so a retry would be rejected too.
                 guard let tokens else { throw error.final }

@@ -26,6 +26,7 @@ final class Connection: Sendable {
         /// The start of the earliest failed call since the member last responded.
         var silentSince: ContinuousClock.Instant?
         var patience = Connection.patience.first
+        var clusterID: UInt64?
         var isClosed = false
     }
 
@@ -45,6 +46,9 @@ final class Connection: Sendable {
         self.loop = loop
     }
 
+    /// The cluster ID in the member's last response to a read or a transaction; nil if a call has got no response since.
+    var clusterID: UInt64? { state.withLock { $0.clusterID } }
+
     /// Calls a unary method.
     ///
     /// - Throws: ``CallFailure``.
@@ -53,7 +57,7 @@ final class Connection: Sendable {
         _ request: Request,
         _ call: Call
     ) async throws -> Reply {
-        try await attempt { client, sent in
+        let reply: Reply = try await attempt { client, sent in
             try await client.clientStreaming(
                 request: StreamingClientRequest(metadata: call.metadata) { writer in
                     sent.set()
@@ -65,6 +69,8 @@ final class Connection: Sendable {
                 options: Self.options(call.timeout)
             ) { try $0.message }
         }
+        if let id = method.clusterID?(reply) { state.withLock { $0.clusterID = id } }
+        return reply
     }
 
     /// Calls a streaming method, and passes the response stream to `body`; the call ends when `body` returns.
@@ -146,6 +152,8 @@ final class Connection: Sendable {
     /// name that does not resolve.
     private func recordNoResponse(_ live: Live, since began: ContinuousClock.Instant) {
         let isOver = state.withLock { state in
+            // Another server may respond at this address next time.
+            state.clusterID = nil
             guard state.live?.client === live.client else { return false }
             let since = min(state.silentSince ?? began, began)
             state.silentSince = since

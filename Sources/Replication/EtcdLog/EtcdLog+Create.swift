@@ -60,7 +60,7 @@ extension EtcdLog: NewLog {
         guard try await existingIdentity() == identity else { throw logExistsError }
     }
 
-    private static func number(_ bytes: ArraySlice<UInt8>) -> UInt64 { bytes.reduce(0) { $0 << 8 | UInt64($1) } }
+    static func number(_ bytes: ArraySlice<UInt8>) -> UInt64 { bytes.reduce(0) { $0 << 8 | UInt64($1) } }
 
     private var logExistsError: HoldfastError {
         HoldfastError(

@@ -50,7 +50,7 @@ extension EtcdLog {
         }
     }
 
-    private func probe(_ connection: Connection) async {
+    func probe(_ connection: Connection) async {
         let timeout = cluster.configuration.attemptTimeout
         let request = WireRangeRequest.with { ($0.key, $0.keysOnly) = (Data(keys.head.bytes), true) }
         var outage: Outage? = failing.withLock { $0[connection.endpoint] } ?? Outage()
@@ -59,8 +59,10 @@ extension EtcdLog {
             // Do not authenticate here: all requests would wait for a token from a member that may be down.
             let call = Call(timeout: timeout, token: await cluster.tokens?.known, needsLeader: true)
             latency = try await ContinuousClock().measure { _ = try await connection.call(.range, request, call) }
+            try cluster.checkMembership(of: connection)
             outage = nil
         } catch {
+            latency = nil
             let failure = error as? CallFailure ?? CallFailure(error, wasSent: true, to: connection.endpoint)
             outage?.recordFailure(failure)
             // A member that refuses the request is working. While the whole cluster fails, no single one is to blame.

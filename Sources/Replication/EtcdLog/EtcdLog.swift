@@ -53,6 +53,7 @@ public final class EtcdLog: ReplicatedLog {
     /// `lastIndex` is the index of the last entry, not etcd's revision. The revision advances with every report, so it
     /// would hide that the cluster had been restored from an older state.
     public func identity() async throws(HoldfastError) -> LogIdentity {
+        do throws(RequestFailure) { try await cluster.findLog() } catch { throw error.ofRead }
         let drawn = SessionID(index: .random(in: 0...(.max)), nonce: .random(in: 0...(.max))).description
         let kept = try await update(keys.logID, isWrite: false) { current in current == nil ? Array(drawn.utf8) : nil }
         let head = try await read(keys.head, keysOnly: true)
@@ -68,6 +69,9 @@ public final class EtcdLog: ReplicatedLog {
         cluster.id = head.header.clusterID
         return LogIdentity(cluster: Self.identity(kept.value, kept.header), lastIndex: Self.lastIndex(in: head))
     }
+
+    /// Avoids the endpoints of other etcd clusters from the first request on, given the identity in a replica's store.
+    package func expect(_ identity: [UInt8]) { cluster.id = Self.number(identity.prefix(8)) }
 
     /// The identity of the log whose key `log-id` has `value`.
     static func identity(_ value: [UInt8], _ header: WireResponseHeader) -> [UInt8] {

@@ -6,18 +6,26 @@ internal import SwiftProtobuf
 /// A method of etcd's gRPC interface.
 struct Method<Request: Message, Reply: Message>: Sendable {
     let descriptor: MethodDescriptor
+    /// Reads the cluster ID in a reply; nil if this client does not need that of the method.
+    let clusterID: (@Sendable (Reply) -> UInt64)?
 
-    init(_ service: String, _ name: String, _ type: MethodDescriptor.RPCType = .unary) {
+    init(
+        _ service: String,
+        _ name: String,
+        _ type: MethodDescriptor.RPCType = .unary,
+        clusterID: (@Sendable (Reply) -> UInt64)? = nil
+    ) {
+        self.clusterID = clusterID
         descriptor = MethodDescriptor(fullyQualifiedService: "etcdserverpb.\(service)", method: name, type: type)
     }
 }
 
 extension Method where Request == WireRangeRequest, Reply == WireRangeResponse {
-    static var range: Self { Self("KV", "Range") }
+    static var range: Self { Self("KV", "Range") { $0.header.clusterID } }
 }
 
 extension Method where Request == WireTxnRequest, Reply == WireTxnResponse {
-    static var transact: Self { Self("KV", "Txn") }
+    static var transact: Self { Self("KV", "Txn") { $0.header.clusterID } }
 }
 
 extension Method where Request == WireDeleteRangeRequest, Reply == WireDeleteRangeResponse {

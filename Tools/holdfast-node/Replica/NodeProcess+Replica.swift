@@ -103,6 +103,7 @@ extension NodeProcess {
     /// The replica itself does not run meanwhile, so it writes nothing to a log that may turn out to be another one.
     private func connect(to cluster: ClusterOnEtcd, _ options: ReplicaOptions) async throws -> [UInt8] {
         let log = cluster.log
+        if let stored = FailoverStateMachine.storedCluster(at: directory + "/replica") { log.expect(stored) }
         if let identity = await withTimeout(milliseconds: 1000, { try? await log.identity().cluster }) {
             return identity
         }

@@ -44,13 +44,19 @@ extension FailoverStateMachine {
     ///
     /// The caller must not run the replica, because nothing has shown yet that the log is still the store's own.
     package static func openWithoutLog(at path: String, options: StoreOptions) async -> FailoverStateMachine? {
+        guard let cluster = storedCluster(at: path), let directory = try? ReplicaDirectory(path) else { return nil }
+        return try? await open(in: directory, cluster: cluster, options: options) { () async throws(HoldfastError) in
+            false
+        }
+    }
+
+    /// The identity of the log to which the replica at `path` belongs; nil unless it has a readable store.
+    package static func storedCluster(at path: String) -> [UInt8]? {
         guard FileSystem.exists(path), let directory = try? ReplicaDirectory(path),
             let name = try? directory.currentStoreName(),
             case .replicated(let cluster)? = directory.superblock(of: name)?.mode
         else { return nil }
-        return try? await open(in: directory, cluster: cluster, options: options) { () async throws(HoldfastError) in
-            false
-        }
+        return cluster
     }
 }
 
