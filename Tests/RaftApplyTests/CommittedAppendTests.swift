@@ -93,8 +93,7 @@ import Testing
         for plug in cluster.plugs { await plug.close() }
     }
 
-    @Test("the bytes whose hash a store keeps, and the identities, are those of the format") func format() async throws
-    {
+    @Test("the bytes whose hash a store keeps are those of the format") func format() {
         var write = NewWrite.put("k", "v")
         write.timestamp = Timestamp(milliseconds: 9)
         write.clock = [7]
@@ -106,16 +105,6 @@ import Testing
         #expect(
             bytes == CommandEnvelope(id: id, respondedBelow: 0, now: time, kind: 3, payload: regions + writes).encoded()
         )
-
-        let cluster = try await RollbackCluster()
-        try cluster.commit([write], to: ["us", "eu"], time: time)
-        let identity = WriteIdentity(
-            origin: "19b936b7-fa7b-fbe6-40a1-bb0eae47d492.x9ec686af8773f88d",
-            incarnation: 0,
-            sequence: 1 << 52
-        )
-        #expect(try await cluster.entries.map(\.write.identity) == [identity])
-        #expect(try await cluster.end())
     }
 
     @Test("an append is applied although no entry and no read follows it") func lastEntry() async throws {

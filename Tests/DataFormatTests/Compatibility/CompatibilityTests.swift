@@ -24,7 +24,7 @@ private enum Kept {
     ]
     /// Fixtures that can only be read, with a part of the error for a writer.
     static let readOnly: [String: String] = [
-        "backup": "holdfast restore", "plug": "replica", "replicated": "replica",
+        "backup": "holdfast restore", "plug": "replica", "plug-numbered": "replica", "replicated": "replica",
         "unknown-read-compatible-feature": "newer",
     ]
 }

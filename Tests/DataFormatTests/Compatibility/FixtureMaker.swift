@@ -531,7 +531,8 @@ struct FixtureMaker {
         plug.apply([], at: 1005)
         try plug.sync()
         await plug.close()
-        try keep("plug", machine.store.path)
+        // The committed fixture `plug` predates command version 10, so only the second one has the row `numbering`.
+        for name in ["plug", "plug-numbered"] { try keep(name, machine.store.path) }
     }
 
     // MARK: Receivers' stores

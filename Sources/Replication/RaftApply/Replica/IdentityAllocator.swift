@@ -10,6 +10,8 @@ internal import ReplayStore
 /// Identities are assigned before the writes are proposed, so all replicas see the same ones, and a retried command
 /// queues nothing twice. The origin is derived from the member's name, which only one process may use at a time.
 struct IdentityAllocator: Sendable {
+    /// The deployment's nonce, from which the origin was derived; nil if it had none.
+    let nonce: UInt64?
     private let origin: RegionID
     private var next: UInt64
     /// For each set of regions, the unused part of its current block of sequence numbers.
@@ -21,21 +23,19 @@ struct IdentityAllocator: Sendable {
     private static let blockSize: UInt64 = 4096
     private static let blocksMax = 1024
 
-    /// The origin of the identities that a member assigns.
-    ///
-    /// It changes with each rollback, which makes the queues forget identities that receivers have already seen.
-    static func origin(_ store: StoreID, member: String, rolledBackAt: Timestamp?) -> RegionID {
+    /// Creates the allocator of a member, whose numbers follow both `time` and the highest one that was accepted.
+    init(member: String, at time: Timestamp, _ transaction: inout StoreTransaction) throws(HoldfastError) {
+        nonce = transaction.numbering?.nonce
+        // The origin changes with each rollback, which makes the queues forget identities that receivers have seen.
         var name = Array(member.utf8)
-        if let rolledBackAt { name.append(bigEndian: rolledBackAt.milliseconds) }
-        return RegionID(stringLiteral: "\(store).\(hexadecimal(XXH3.hash64(name.span)))")
-    }
-
-    /// Creates an allocator whose numbers follow those that `time` stands for, and `last`, the highest accepted one.
-    init(_ origin: RegionID, at time: Timestamp, after last: UInt64) {
-        self.origin = origin
-        // An earlier process may have reserved blocks beyond `last`, for commands that are still in flight.
-        let reserved = last == 0 || last >= 1 << 62 ? 0 : last + Self.blockSize * UInt64(Self.blocksMax)
-        next = max(1, WriteIdentity.firstSequence(at: time), reserved)
+        if let rolledBackAt = transaction.lastRollback { name.append(bigEndian: rolledBackAt.milliseconds) }
+        if let nonce { name.append(bigEndian: nonce) }
+        origin = RegionID(stringLiteral: "\(transaction.storeID).\(hexadecimal(XXH3.hash64(name.span)))")
+        let last = try transaction.lastSequence(of: origin)
+        // Prefer the time, because `last` goes back if the log does, and a number derived from it would then repeat.
+        next = max(1, WriteIdentity.firstSequence(at: time))
+        // An earlier process had a faster clock. It may have reserved blocks beyond `last`, for commands in flight.
+        if next <= last, last < 1 << 62 { next = last + Self.blockSize * UInt64(Self.blocksMax) }
     }
 
     /// Allocates `count` consecutive identities for writes to `regions`, and returns the first.
@@ -57,19 +57,19 @@ struct IdentityAllocator: Sendable {
 extension Replica {
     /// Allocates `count` consecutive identities for new writes to `regions`, and returns the first.
     func newIdentity(for count: Int, to regions: [RegionID]) async throws(HoldfastError) -> WriteIdentity {
-        if identityAllocator.withLock({ $0 == nil }) {
+        let nonce = stateMachine.holder.published.nonce
+        // Without a nonce, as just after a rollback, the allocator in memory remains valid: its numbers only increase.
+        if identityAllocator.withLock({ $0 == nil || nonce != nil && $0?.nonce != nonce }) {
             // The first sequence number must be above all those of an earlier process with this member name. The queues
             // know them after a linearizable read, even if that process had a fast clock. The time covers queues that
-            // have been removed.
+            // have been removed, and writes that the log has lost.
             try await wait(for: .linearizable)
             let time = max(clock.now.time, Timestamp(milliseconds: clock.source.wallMilliseconds))
             let member = options.name
-            let first = try await stateMachine.store.transact { (transaction) throws(HoldfastError) in
-                let rollback = transaction.lastRollback
-                let origin = IdentityAllocator.origin(transaction.storeID, member: member, rolledBackAt: rollback)
-                return IdentityAllocator(origin, at: time, after: try transaction.lastSequence(of: origin))
+            let new = try await stateMachine.store.transact { (transaction) throws(HoldfastError) in
+                try IdentityAllocator(member: member, at: time, &transaction)
             }
-            identityAllocator.withLock { $0 = $0 ?? first }
+            identityAllocator.withLock { if $0 == nil || new.nonce != nil && $0?.nonce != new.nonce { $0 = new } }
         }
         return identityAllocator.withLock { numbers in
             guard let first = numbers?.allocate(count, for: regions) else {

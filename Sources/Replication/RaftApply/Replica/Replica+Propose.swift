@@ -1,4 +1,5 @@
 package import Holdfast
+private import HoldfastBytes
 internal import HoldfastPlatform
 internal import RegionFailover
 internal import ReplayFormat
@@ -34,14 +35,15 @@ extension Replica {
 
     /// Opens a client session, within which the replicas deduplicate commands, by proposing an entry to the log.
     ///
-    /// A leader's session gets its nonce from a reserved range, so that later leaders can find and end it.
+    /// A leader's session gets its nonce from a reserved range, so that later leaders can find and end it. The payload is
+    /// this member's wall clock, for the `Numbering`.
     package func openSession(ofLeader isOfLeader: Bool = false) async throws(HoldfastError) -> SessionID {
         let nonces = SessionID.leaderNonces
         let nonce = isOfLeader ? UInt64.random(in: nonces) : UInt64.random(in: 1..<nonces.lowerBound)
         let id = ProposalID(session: SessionID(index: 0, nonce: nonce), sequence: 0)
         let index = try await propose(
             kind: CommandEnvelope.openSession,
-            payload: [],
+            payload: [UInt8](bigEndian: clock.source.wallMilliseconds),
             as: id,
             respondedBelow: 0,
             while: nil

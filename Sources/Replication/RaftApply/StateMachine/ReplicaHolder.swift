@@ -15,6 +15,8 @@ final class ReplicaHolder: Sendable {
         var queueBytes: UInt64
         var capacity: QueueCapacity
         var unqueued: [UnqueuedWrites]
+        /// See `Numbering.nonce`.
+        var nonce: UInt64?
         /// The index through which the state includes every entry of the log.
         var coveredIndex: UInt64
         var firstSessionIndex: UInt64?
@@ -26,6 +28,7 @@ final class ReplicaHolder: Sendable {
             capacity = state.capacity
             firstSessionIndex = state.sessions.firstIndex
             unqueued = state.unqueued
+            nonce = state.numbering?.nonce
             coveredIndex = max(state.applied.lastCommandIndex, state.processedIndex)
         }
     }

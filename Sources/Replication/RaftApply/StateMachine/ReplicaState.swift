@@ -19,6 +19,7 @@ struct ReplicaState: Sendable {
     var queueBytes: UInt64
     var capacity: QueueCapacity
     var unqueued: [UnqueuedWrites]
+    var numbering: Numbering?
     /// See `Superblock.processedIndex`.
     var processedIndex: UInt64
 
@@ -28,6 +29,7 @@ struct ReplicaState: Sendable {
         queueBytes = transaction.queueBytes
         capacity = QueueCapacity(transaction)
         unqueued = transaction.unqueued
+        numbering = transaction.numbering
         processedIndex = transaction.processedIndex
         try Self.checkVersion(applied.version)
         sessions = try SessionTable(transaction, applied)
@@ -64,6 +66,7 @@ struct ReplicaState: Sendable {
     mutating func store(_ transaction: inout StoreTransaction) throws(HoldfastError) {
         try transaction.flushAllSingleWrites()
         try sessions.store(&transaction)
+        if let numbering { try transaction.setNumbering(numbering) }
         (applied.sum, applied.stagedBytes) = (sessions.sum, sessions.stagedBytes)
         try transaction.put(applied.encoded(), key: RaftRows.appliedKey, in: .raft)
         (failover, queueBytes) = (transaction.core.failover, transaction.queueBytes)
@@ -92,6 +95,7 @@ struct ReplicaState: Sendable {
             // A command must see the same queues on each replica, wherever its transaction began.
             try transaction.flushAllSingleWrites()
             let outcome = try executeInSession(envelope, at: entry.index, digest: digest, &transaction)
+            updateNumbering(after: envelope)
             result = AppliedEntry(index: entry.index, id: envelope.id, outcome: outcome)
         }
         applied.index = entry.index
@@ -103,7 +107,7 @@ struct ReplicaState: Sendable {
     /// Executes a ``CommittedAppend``.
     ///
     /// Its time comes from a single clock, so it neither moves the log's time nor makes other entries expire.
-    private func executeCommittedAppend(
+    private mutating func executeCommittedAppend(
         _ envelope: CommandEnvelope,
         at index: UInt64,
         _ transaction: inout StoreTransaction
@@ -111,13 +115,30 @@ struct ReplicaState: Sendable {
         throws(HoldfastError)
     {
         let append = try format("A committed append") { () throws(FormatError) in try CommittedAppend(envelope) }
+        let time = append.hasPlausibleTime ? append.time : nil
+        numbering?.recordWrite(at: time, logTime: applied.time)
         try transaction.appendCommitted(
             append.writes,
             to: append.regions,
             at: index,
-            enqueuedAt: append.hasPlausibleTime ? max(append.time, applied.time) : applied.time,
-            now: applied.time
+            enqueuedAt: max(time ?? applied.time, applied.time),
+            now: applied.time,
+            numbering: numbering
         )
+    }
+
+    /// Starts the numbering at the command that raises the version or follows a restore, and records new sessions.
+    ///
+    /// Existing deployments get a nonce too. Two with the same name would otherwise jump to nearly the same numbers
+    /// whenever they restart together.
+    private mutating func updateNumbering(after envelope: CommandEnvelope) {
+        guard applied.version >= FailoverCommand.numberingVersion else { return }
+        numbering = numbering ?? Numbering(nonce: envelope.id.session.nonce)
+        guard envelope.kind == CommandEnvelope.openSession else { return }
+        let payload = envelope.payload
+        let wallTime =
+            payload.count == 8 ? Timestamp(milliseconds: Int64(bitPattern: payload.span.bigEndian(at: 0))) : nil
+        numbering?.recordSession(openedAt: wallTime ?? applied.time)
     }
 
     private mutating func executeInSession(

@@ -35,8 +35,8 @@ package final class QueueState {
     /// The lower bound for the sequence numbers that the store assigns under `ownOrigin`; nil until it first assigns
     /// one after being opened.
     var ownSequenceMin: UInt64?
-    /// The origin of the last committed writes whose first queue was this one, and the numbers of all their queues.
-    var committedOrigin: (queues: [UInt32], origin: RegionID)?
+    /// The origin of the last committed writes whose first queue was this one, and what it was derived from.
+    var committedOrigin: (queues: [UInt32], nonce: UInt64?, origin: RegionID)?
 
     var requeues = RequeueTrim()
 

@@ -17,13 +17,15 @@ extension StoreTransaction {
     ///   - index: The index of the log entry.
     ///   - time: The time from which the age of the writes counts; at least `now`.
     ///   - now: The log's time, by which older entries expire.
+    ///   - numbering: The numbering, which has recorded this write; nil if the log has none.
     /// - Throws: `HoldfastError`, if the store has failed.
     package mutating func appendCommitted(
         _ writes: [NewWrite],
         to regions: [RegionID],
         at index: UInt64,
         enqueuedAt time: Timestamp,
-        now: Timestamp
+        now: Timestamp,
+        numbering: Numbering?
     ) throws(HoldfastError) {
         let oversized = writes.count(where: CheckedWrites.isTooLarge)
         var queues: [QueueState] = []
@@ -44,12 +46,14 @@ extension StoreTransaction {
         guard !queues.isEmpty, oversized < writes.count else { return }
         queues.sort { $0.row.number < $1.row.number }
         let valid = oversized == 0 ? writes : writes.filter { !CheckedWrites.isTooLarge($0) }
-        let first = try committedIdentity(for: valid.count, in: queues, at: time)
+        let first = try committedIdentity(for: valid.count, in: queues, at: time, numbering: numbering)
         let last = first.sequence + UInt64(valid.count - 1)
         let numbered = NewWrite.numbered(valid, from: first)
         for queue in queues {
-            try deduplicationState(of: queue, origin: first.origin).ranges
-                .insert(incarnation: first.incarnation, first: first.sequence, last: last)
+            let seen = try deduplicationState(of: queue, origin: first.origin)
+            seen.ranges.insert(incarnation: first.incarnation, first: first.sequence, last: last)
+            // Each jump of the sequence numbers adds a range.
+            seen.ranges.trim()
             for write in numbered {
                 try bufferSingleWrite(write, enqueuedAt: time, in: queue)
                 queue.tally.accept(1, bytes: write.rawBytes)

@@ -1,6 +1,6 @@
 private import HoldfastBytes
 package import RegionFailover
-internal import ReplayFormat
+package import ReplayFormat
 
 // The store assigns identities to the writes of callers that have no log of their own.
 //
@@ -53,18 +53,20 @@ extension StoreTransaction {
 
     /// The first of `count` consecutive identities for writes that an application has committed to a replicated log.
     ///
-    /// It depends only on the replicated state and on `time`, so it is the same on all replicas. `queues` must be
-    /// sorted by their numbers.
+    /// It depends only on the replicated state and on the arguments, so it is the same on all replicas. `queues` must
+    /// be sorted by their numbers.
     mutating func committedIdentity(
         for count: Int,
         in queues: [QueueState],
-        at time: Timestamp
+        at time: Timestamp,
+        numbering: Numbering?
     ) throws(HoldfastError) -> WriteIdentity {
-        let origin = committedOrigin(of: queues)
+        let origin = committedOrigin(of: queues, nonce: numbering?.nonce)
         let last = try lastNumber(of: origin, in: queues, before: count)
-        // An origin recurs in a cluster that was created again, and for a region that was added again after a rollback.
-        // Receivers may know its earlier numbers, so the first one is derived from the time.
-        let sequence = last.sequence > 0 ? last.sequence + 1 : max(1, WriteIdentity.firstSequence(at: time))
+        // Without a nonce, an origin recurs in a cluster that was created again, and for a region that was added again
+        // after a rollback. Receivers may know its earlier numbers, so the first one is derived from the time.
+        let next = last.sequence > 0 ? last.sequence + 1 : max(1, WriteIdentity.firstSequence(at: time))
+        let sequence = max(next, numbering?.sequenceMin ?? 0)
         return WriteIdentity(origin: origin, incarnation: last.incarnation, sequence: sequence)
     }
 
@@ -72,16 +74,19 @@ extension StoreTransaction {
     ///
     /// Each set of queues has its own origin, so that no region sees gaps for the writes that only others receive. A
     /// rollback changes the start positions, and with them the origin. ``WriteAge`` recognises it by the letter x.
-    private func committedOrigin(of queues: [QueueState]) -> RegionID {
+    private func committedOrigin(of queues: [QueueState], nonce: UInt64?) -> RegionID {
         let numbers = queues.lazy.map(\.row.number)
-        if let cached = queues[0].committedOrigin, cached.queues.elementsEqual(numbers) { return cached.origin }
+        if let cached = queues[0].committedOrigin, cached.nonce == nonce, cached.queues.elementsEqual(numbers) {
+            return cached.origin
+        }
         var bytes: [UInt8] = []
         for queue in queues {
             bytes.append(bigEndian: queue.row.number)
             bytes.append(bigEndian: queue.row.startPosition)
         }
+        if let nonce { bytes.append(bigEndian: nonce) }
         let origin = RegionID(stringLiteral: "\(storeID).x\(hexadecimal(XXH3.hash64(bytes.span)))")
-        queues[0].committedOrigin = (Array(numbers), origin)
+        queues[0].committedOrigin = (Array(numbers), nonce, origin)
         return origin
     }
 
@@ -110,6 +115,20 @@ extension StoreTransaction {
             highest = max(highest, last.sequence)
         }
         return highest
+    }
+
+    /// See `Superblock.numbering`.
+    package var numbering: Numbering? { core.superblock.numbering }
+
+    package mutating func setNumbering(_ numbering: Numbering) throws(HoldfastError) {
+        guard numbering != core.superblock.numbering else { return }
+        core.superblock.numbering = numbering
+        try put(numbering.encoded(), key: Numbering.key, in: .superblock)
+        // Only committed writes need the row to be equal on all replicas. Older tools can still read other replicas.
+        if numbering.sequenceMin > 0, core.superblock.incompatibleFeatures & Superblock.numberingFeature == 0 {
+            core.superblock.incompatibleFeatures |= Superblock.numberingFeature
+            core.superblockChanged = true
+        }
     }
 }
 

@@ -14,10 +14,27 @@ extension Recorder {
 
     func recordCommittedAppends() async throws {
         try await emptyQueues()
+        #if !RELEASE_1_3_0
+        try await commitWithJumps()
+        #endif
         try await commitWithEachKindOfTime()
         try await commitBeyondLimits()
         try await commitUnqueuedWrites()
         try await probeUnqueuedList()
+    }
+
+    /// Shows when the sequence numbers of two origins jump, and to which time.
+    private func commitWithJumps() async throws {
+        let start = now
+        let steps: [(sessionAt: Int64?, writeAt: Int64)] = [
+            (nil, 1000), (nil, 60_999), (nil, 120_999), (200_000, 121_000), (200_000, -1), (0, 5000),
+        ]
+        for (sessionAt, writeAt) in steps {
+            if let sessionAt { try await openSession(nonce: 9, wallTime: start.advanced(by: sessionAt)) }
+            for regions: [RegionID] in [["eu"], ["eu", "ap"]] {
+                try await commit(to: regions, time: start.advanced(by: writeAt))
+            }
+        }
     }
 
     private func commitWithEachKindOfTime() async throws {

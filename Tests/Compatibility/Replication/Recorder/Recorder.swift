@@ -25,10 +25,12 @@ import Foundation
 
     // MARK: Entries
 
-    func openSession(nonce: UInt64) async throws {
+    /// Releases up to 1.3.0 send no `wallTime`.
+    func openSession(nonce: UInt64, wallTime: Timestamp? = nil) async throws {
+        let payload = wallTime.map { withUnsafeBytes(of: $0.milliseconds.bigEndian) { [UInt8]($0) } } ?? []
         let id = ProposalID(session: SessionID(index: 0, nonce: nonce), sequence: 0)
         try await apply(
-            CommandEnvelope(id: id, respondedBelow: 0, now: now, kind: CommandEnvelope.openSession, payload: [])
+            CommandEnvelope(id: id, respondedBelow: 0, now: now, kind: CommandEnvelope.openSession, payload: payload)
         )
         session = SessionID(index: machine.applied.index, nonce: nonce)
         commandSequence = 0
