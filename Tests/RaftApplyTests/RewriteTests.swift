@@ -50,7 +50,7 @@ import Testing
         let found = try await machine.digest()
         let stored = try await machine.storedDigests()
         await machine.close()
-        #expect(found.digest == digest && stored.count == 1)
+        #expect(found.digest == digest && !stored.isEmpty)
     }
 
     @Test("a snapshot can be written to another disk, and leaves no other file there") func elsewhere() async throws {

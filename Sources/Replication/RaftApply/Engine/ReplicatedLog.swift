@@ -163,6 +163,8 @@ public enum ReplicationLimits {
     /// The maximum number of state digests that a replica keeps for comparison with other members: 64.
     public static let digestsMax = 64
     /// The number of log indices after which the leader makes all replicas store another state digest: 1,024.
+    ///
+    /// They also store one after an election, after a member has restarted, and within a minute of any change.
     public static let digestInterval: UInt64 = 1024
     /// How far a command's timestamp may be ahead of the expected time: 60 s, in milliseconds.
     ///

@@ -86,38 +86,4 @@ extension Replica {
             return nil
         }
     }
-
-    /// Compares the members' state digests, and throws `digestMismatch` if a majority cannot agree with this replica.
-    ///
-    /// Each member votes with the digest in its last report; it has no vote on a digest that was stored at another
-    /// index.
-    func compareDigests(_ own: [UInt64: String], _ members: [MemberReport]) throws(HoldfastError) {
-        for (index, digest) in own.sorted(by: { $0.key > $1.key }) {
-            let votes = members.filter { $0.digestIndex == index && $0.member != options.name }.map(\.digest) + [digest]
-            guard votes.count > 1, Set(votes).count > 1 else { continue }
-            let most = members.count / 2 + 1
-            let own = votes.count { $0 == digest }
-            guard own < most else { continue }
-            let isMajorityElsewhere = Set(votes).contains { vote in
-                vote != digest && votes.count { $0 == vote } >= most
-            }
-            // Do not stop yet if the members that have not reported a digest for this index could still give this
-            // replica's digest a majority.
-            let open = members.count - votes.count
-            guard isMajorityElsewhere || own + open < most else { continue }
-            guard isMajorityElsewhere else { throw .noMajority(at: index, among: votes) }
-            let remedy =
-                if case .callbacks = source {
-                    "needs another member's snapshot: restart it without its data in the Raft engine. If it has "
-                        + "delivered queues since it diverged, resynchronise those regions."
-                } else {
-                    "will fetch a snapshot from another member when it is restarted."
-                }
-            throw HoldfastError(
-                code: .digestMismatch,
-                message: "At index \(index), this replica's state, \(digest), differs from the majority's. It has "
-                    + "stopped, and \(remedy)"
-            )
-        }
-    }
 }

@@ -16,6 +16,7 @@ extension Replica {
     /// and it learns whether one of them can take over.
     func exchangeReports(_ rounds: StoreRounds) async -> HoldfastError? {
         var version: UInt64 = 0
+        var firstReportAt: Int64?
         while true {
             let overdue = options.maintenanceMilliseconds + options.maintenanceMilliseconds / 2
             await rounds.ended.wait(for: nil, after: version, atMost: overdue, by: clock.source)
@@ -31,7 +32,12 @@ extension Replica {
                 try await engine.report(makeReport(stored))
                 let now = clock.steadyMilliseconds
                 condition.withLock { $0.reportedAt = now }
-                try compareDigests(stored.digests, try await readMembers().members.map(\.report))
+                firstReportAt = firstReportAt ?? now
+                // A plug learns of the other members only from their reports, which take a while after a restart.
+                let isEarly = now - (firstReportAt ?? now) < options.reportMillisecondsMax
+                let mayLackMembers = if case .callbacks = source { isEarly } else { false }
+                let reports = try await readMembers().members.map(\.report)
+                try compareDigests(stored.digests, reports, mayLackMembers: mayLackMembers)
                 await discardHistoryIfDue()
             } catch {
                 guard error.isOutage else { return stateMachine.stop(error) }

@@ -207,7 +207,7 @@ public final class Replica: Sendable {
             group.addTask(executorPreference: executor) { await self.runStoreMaintenance(status) }
             group.addTask(executorPreference: executor) { await self.exchangeReports(status) }
             group.addTask(executorPreference: executor) { await self.runElectionLoop() }
-            for loop in [assessCondition, watchRegions] {
+            for loop in [assessCondition, watchRegions, requestDigests] {
                 group.addTask(executorPreference: executor) {
                     await loop()
                     return nil

@@ -132,16 +132,10 @@ extension HoldfastError {
     /// The value of `field` in a `digestMismatch` in which no state is known to be the right one.
     static let majorityField = "majority"
 
-    static func noMajority(at index: UInt64, among digests: [String]) -> Self {
-        var error = Self(
-            code: .digestMismatch,
-            message: "At index \(index) no state has a majority: \(Set(digests).sorted().joined(separator: ", ")). All "
-                + "replicas stop, and keep their stores. Compare the stores with 'holdfast diff', and start a new "
-                + "cluster from the best one with 'holdfast-node restore'."
-        )
-        error.field = majorityField
-        return error
-    }
+    /// How a cluster of plugs continues from one member, after the operator has chosen it.
+    static let continueAloneAdvice =
+        "Then follow 'Recover from a lost quorum' in the manual: make the Raft engine continue with that member alone, "
+        + "take a snapshot, add the other members again with empty directories, and resynchronise every region."
 
     static func lastCopy(in path: String, _ reason: String) -> Self {
         Self(

@@ -20,6 +20,9 @@ final class ReplicaHolder: Sendable {
         /// The index through which the state includes every entry of the log.
         var coveredIndex: UInt64
         var firstSessionIndex: UInt64?
+        /// The index of the last entry that stored a digest; 0 if there is none.
+        var lastDigestIndex: UInt64
+        var hasChangedSinceDigest: Bool
 
         init(_ state: ReplicaState) {
             applied = state.applied
@@ -27,6 +30,8 @@ final class ReplicaHolder: Sendable {
             queueBytes = state.queueBytes
             capacity = state.capacity
             firstSessionIndex = state.sessions.firstIndex
+            lastDigestIndex = state.digests.last ?? 0
+            hasChangedSinceDigest = state.hasChangedSinceDigest
             unqueued = state.unqueued
             nonce = state.numbering?.nonce
             coveredIndex = max(state.applied.lastCommandIndex, state.processedIndex)

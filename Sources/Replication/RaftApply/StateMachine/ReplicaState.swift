@@ -15,6 +15,8 @@ struct ReplicaState: Sendable {
     var failover: FailoverState?
     /// The log indices at which the retained state digests were stored, oldest first.
     var digests: [UInt64] = []
+    /// Whether a command has followed the last digest, other than those that an idle cluster executes too.
+    var hasChangedSinceDigest = false
     /// The stored size of all queues.
     var queueBytes: UInt64
     var capacity: QueueCapacity
@@ -76,6 +78,10 @@ struct ReplicaState: Sendable {
 
     // MARK: Applying
 
+    private static let idleKinds = [
+        CommandEnvelope.openSession, CommandEnvelope.checkDigest, FailoverCommand.observe([]).kind,
+    ]
+
     /// Executes the command in `envelope`, which is the content of `entry`.
     ///
     /// `digest` is the digest of the state before the entry. Only a `checkDigest` command needs it.
@@ -98,6 +104,7 @@ struct ReplicaState: Sendable {
             updateNumbering(after: envelope)
             result = AppliedEntry(index: entry.index, id: envelope.id, outcome: outcome)
         }
+        if !Self.idleKinds.contains(envelope.kind) { hasChangedSinceDigest = true }
         applied.index = entry.index
         applied.term = entry.term
         applied.command = XXH3.hash128(entry.command.span)
@@ -203,6 +210,7 @@ struct ReplicaState: Sendable {
     ) throws(HoldfastError) {
         try transaction.put(digest.bytes, key: RaftRows.digestKey(index), in: .raft)
         digests.append(index)
+        hasChangedSinceDigest = false
         while digests.count > ReplicationLimits.digestsMax {
             try transaction.delete(RaftRows.digestKey(digests.removeFirst()), in: .raft)
         }
