@@ -206,7 +206,7 @@ public struct HoldfastError: Error, Sendable, Hashable {
         /// The log was recreated or restored from an older state, or its address now points to another log. The replica
         /// has stopped, and its store did not change. Decide whether the log or the store is authoritative.
         public static var logWentBack: Self { Self(.logWentBack) }
-        /// The log had two different commands at one index.
+        /// The log had two different commands at one index, or a plug's host has not repeated a call after a restart.
         ///
         /// The replica has stopped, and its store did not change.
         public static var logConflict: Self { Self(.logConflict) }

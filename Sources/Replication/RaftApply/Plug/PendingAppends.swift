@@ -1,5 +1,4 @@
 internal import Holdfast
-private import HoldfastBytes
 internal import HoldfastPlatform
 internal import Logging
 internal import RegionFailover
@@ -40,7 +39,7 @@ final class PendingAppends: Sendable {
 
     /// Counts an append, unless it is delivered again; throws if its index already has a different one.
     func add(_ append: CommittedAppend, as entry: LogEntry) throws(HoldfastError) {
-        let checksum: UInt64 = entry.command.span.bigEndian(at: entry.command.count - 8)
+        let checksum = CommandEnvelope.checksum(of: entry.command)
         let usage = QueueCapacity.Usage(append.writes)
         let isConflict = state.withLock { state in
             guard entry.index > state.last.index else {

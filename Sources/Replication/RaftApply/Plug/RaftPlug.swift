@@ -87,10 +87,12 @@ public final class RaftPlug: Sendable {
     /// Delivers a committed entry that the plug has proposed; an entry that was already applied has no effect.
     ///
     /// Deliver entries in log order. Omit those of the engine and of the application, or pass them as empty entries,
-    /// which only advance ``durableIndex``. The call returns before the entry is applied, but blocks while 32 MiB of
-    /// entries are waiting to be applied. The newest entries may be in memory only, so after a restart the engine must
-    /// redeliver everything after its last snapshot, or after ``durableIndex``. If the member has stopped, the call
-    /// does nothing, and every snapshot fails.
+    /// which only advance ``durableIndex``, and may have index 0. The call returns before the entry is applied, but
+    /// blocks while 32 MiB of entries are waiting to be applied.
+    ///
+    /// The newest entries may be in memory only, so after a restart the engine must
+    /// redeliver everything after its last snapshot, or after ``durableIndex``. A member that notices an omission
+    /// stops with `logConflict`. If the member has stopped, the call does nothing, and every snapshot fails.
     public func apply(_ entry: some Sequence<UInt8>, at index: UInt64) {
         engine.deliver(LogEntry(index: index, command: Array(entry)))
     }

@@ -109,10 +109,14 @@ public struct CommandEnvelope: Sendable, Hashable {
         bytes.count < overheadBytes ? 0 : bytes.span.bigEndian(at: 3)
     }
 
+    /// Reads the checksum at the end of an encoded command, without verifying it; 0 if the bytes are too short.
+    static func checksum(of bytes: [UInt8]) -> UInt64 {
+        bytes.count < 8 ? 0 : bytes.span.bigEndian(at: bytes.count - 8)
+    }
+
     /// Whether the bytes end with their own checksum, as an envelope of any version does.
     static func hasChecksum(_ bytes: [UInt8]) -> Bool {
-        bytes.count > 8
-            && XXH3.hash64(bytes.span.extracting(..<(bytes.count - 8))) == bytes.span.bigEndian(at: bytes.count - 8)
+        bytes.count > 8 && XXH3.hash64(bytes.span.extracting(..<(bytes.count - 8))) == checksum(of: bytes)
     }
 
     private init(reading bytes: [UInt8]) throws(FormatError) {
