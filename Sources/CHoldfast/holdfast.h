@@ -121,8 +121,9 @@ void holdfast_proposed(uint64_t ticket, int outcome, const char *reason);
 // Applies a committed entry that came from the `propose` callback of any member, without your tag. With a `size` of 0,
 // it only advances the durable index.
 //
-// Indices begin at 1 and may have gaps. One that was applied already has no effect. The call returns before the entry
-// is applied, and blocks only while 32 MiB of entries are waiting, so an entry's failure is returned by later calls.
+// Indices may have gaps, and only an empty entry may have index 0. One that was applied already has no effect. The call
+// returns before the entry is applied, and blocks only while 32 MiB of entries are waiting, so an entry's failure is
+// returned by later calls. That failure is "logConflict" if a call that a restart has lost is skipped or changed.
 holdfast_error *holdfast_apply(holdfast_plug *plug, uint64_t index, const void *entry, size_t size);
 
 enum { HOLDFAST_PUT = 0, HOLDFAST_DELETE = 1 };

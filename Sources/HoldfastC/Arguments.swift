@@ -11,8 +11,8 @@ extension HoldfastError {
     }
 }
 
-func check(index: UInt64) throws(HoldfastError) {
-    guard index > 0 else { throw .invalidArgument("'index' is 0, but the indices of a log begin at 1") }
+func check(index: UInt64, isEmpty: Bool) throws(HoldfastError) {
+    guard index > 0 || isEmpty else { throw .invalidArgument("'index' is 0, which only an empty entry may have") }
 }
 
 /// Copies a text that must not be empty.

@@ -66,7 +66,7 @@ nonisolated(unsafe) private let versionText = unsafe strdup(programVersion)
     _ size: Int
 ) -> CError? {
     unsafe withMember(plug) { (member) throws(HoldfastError) in
-        try check(index: index)
+        try check(index: index, isEmpty: size == 0)
         member.plug.apply(try unsafe bytes(entry, size, "entry"), at: index)
         if let failure = member.plug.replica.stateMachine.failure { throw failure }
     }
@@ -99,7 +99,7 @@ nonisolated(unsafe) private let versionText = unsafe strdup(programVersion)
     _ regionCount: Int
 ) -> CError? {
     unsafe withMember(plug) { (member) throws(HoldfastError) in
-        try check(index: index)
+        try check(index: index, isEmpty: writeCount == 0 || regionCount == 0)
         let writes = try unsafe newWrites(writes, writeCount)
         let regions = try unsafe RegionList(regions, regionCount)
         try member.apply(appending: writes, to: regions, at: index, time: Timestamp(milliseconds: time))

@@ -61,6 +61,8 @@ static void invalid_arguments_change_nothing(void) {
     holdfast_plug *plug = member.plug, *second;
     FAILS("alreadyOpen", holdfast_open(TEXT({"path":"arguments","cluster":"test","name":"n1"}), NULL, 0, &second));
     INVALID(holdfast_connect(plug, NULL, NULL, 0));
+    OK(holdfast_apply(plug, 0, NULL, 0));
+    OK(holdfast_apply_append(plug, 0, 0, NULL, 0, eu, 1));
     INVALID(holdfast_apply(plug, 0, "x", 1));
     INVALID(holdfast_apply(plug, 1, NULL, 1));
     INVALID(holdfast_apply(plug, 1, "x", SIZE_MAX));

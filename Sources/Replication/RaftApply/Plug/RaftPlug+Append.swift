@@ -41,7 +41,8 @@ extension RaftPlug {
     /// Call it where your state machine applies the entry, so that your data and the queues change in one step and in
     /// the order of the log. **Every member must make the same call for the same index**, and at most one call for each
     /// index. An index that was applied already has no effect. After a restart, repeat the calls for all entries after
-    /// the last snapshot or after ``durableIndex``, even if your own state has them.
+    /// the last snapshot or after ``durableIndex``, even if your own state has them. A member that notices a
+    /// skipped or changed call stops with `logConflict`.
     ///
     /// The writes get consecutive identities. They are queued even beyond a limit whose policy is `reject`, so call
     /// ``checkAppend(_:to:)`` before you propose the entry. A write that is too large, or whose region is not
@@ -53,12 +54,13 @@ extension RaftPlug {
     /// - Parameters:
     ///   - writes: All writes of the entry, in order.
     ///   - regions: The regions that must receive them, in any order.
-    ///   - index: The index of the entry in the log, from 1.
+    ///   - index: The index of the entry in the log; it may be 0 only in a call that queues nothing.
     ///   - time: A time that is stored in the entry, usually the result of ``checkAppend(_:to:)``. Never read a clock
     ///     for it here. The age of the writes counts from this time or from the log's time, whichever is later.
-    /// - Throws: `HoldfastError`, with `invalidConfiguration` for index 0 or for a second, different call with the same
-    ///   index; its writes are not queued. Otherwise `closed`, or the reason why the member has stopped. Every snapshot
-    ///   then fails too, so the log keeps the entry for the next start.
+    ///     The sequence numbers jump to this time after an election, a restart of a member, or a minute without writes.
+    /// - Throws: `HoldfastError`, with `invalidConfiguration` for writes at index 0 or for a second, different call with
+    ///   the same index; its writes are not queued. Otherwise `closed`, or the reason why the member has stopped. Every
+    ///   snapshot then fails too, so the log keeps the entry for the next start.
     public func apply(
         appending writes: [NewWrite],
         to regions: [RegionID],
@@ -66,11 +68,11 @@ extension RaftPlug {
         time: Timestamp
     ) throws(HoldfastError) {
         if let failure = replica.stateMachine.failure { throw failure }
-        guard index > 0 else {
-            throw .invalid(field: "index", "Log indices begin at 1, and this one is 0. Nothing was queued.")
-        }
         var entry = LogEntry(index: index, command: [])
         if !writes.isEmpty, !regions.isEmpty {
+            guard index > 0 else {
+                throw .invalid(field: "index", "Only an empty entry can have the log index 0. Nothing was queued.")
+            }
             let append = CommittedAppend(writes, to: regions, time: time)
             entry.command = append.encoded()
             try engine.appends.add(append, as: entry)
