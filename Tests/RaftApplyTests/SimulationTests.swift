@@ -92,6 +92,18 @@ import Testing
     )
     func restore(situation: String) async throws { try await simulate(on: situation, rounds: 2) }
 
+    @Test(
+        "no identity stands for two writes after the log has lost its tail, or beside a cluster of the same name",
+        arguments: ["plug --fault lostQuorum --twin false", "plugWithBoth --fault restoredVolumes --twin true"]
+    )
+    func identities(situation: String) async throws {
+        try await simulate("--members 3 --rounds 2 --setup \(situation)")
+    }
+
+    @Test("a power cut stops no correct host") func powerCut() async throws {
+        try await simulate(on: "plugWithIsLeading --fault powerCut", rounds: 2)
+    }
+
     @Test("an application's regions end with its map, although their queues are full") func application() async throws {
         try await simulate(on: "plugWithBoth --limits true --fault kill --fault wipe", rounds: 2)
     }

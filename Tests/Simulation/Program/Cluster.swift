@@ -9,6 +9,9 @@ final class Cluster: @unchecked Sendable {
         case raft(RaftEngine)
     }
 
+    /// The `cluster` of all plugs.
+    static let plugName = Array("plugs".utf8)
+
     let members: [Member]
     private(set) var engine: Engine
     /// How often the engine and its log have been replaced.
@@ -83,9 +86,12 @@ final class Cluster: @unchecked Sendable {
         if case .raft(let raft) = engine { raft.wipe(member.number) }
     }
 
-    /// Wipes all members, and gives them another engine for their next start.
-    func replaceEngine(with new: Engine) throws {
+    /// Kills all members, and gives them another engine for their next start.
+    ///
+    /// `volumes` has the copies of directories with which they continue, by their numbers; the others are wiped.
+    func replaceEngine(with new: Engine, volumes: [Int: String] = [:]) throws {
         for member in members { try wipe(member) }
+        for (number, path) in volumes { try members[number].restoreVolume(from: path) }
         engine = new
         logNumber += 1
     }
@@ -102,7 +108,7 @@ final class Cluster: @unchecked Sendable {
             // A kill copies every file, so a large reserve would only make it slow.
             options.acknowledgeReserveBytes = 1 << 20
             if case .none = engine { return try await runLocalController(member, process, options) }
-            let identity = if case .log(let service) = engine { service.identity } else { Array("plugs".utf8) }
+            let identity = if case .log(let service) = engine { service.identity } else { Self.plugName }
             let machine = try await FailoverStateMachine.open(
                 at: process.directory + "/state",
                 cluster: identity,

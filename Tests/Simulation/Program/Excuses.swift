@@ -12,7 +12,7 @@ import Holdfast
 ///
 /// A rollback may undo the writes between its backup and itself, if it marks the regions. A log that goes back must
 /// stop all members, and its recovery must lose no write. That fault and a new cluster overlap with no other, and no
-/// restore is combined with write-ahead replication.
+/// restore is combined with write-ahead replication. The log of plugs loses its tail only in runs without wrong clocks.
 final class Excuses: @unchecked Sendable {
     /// The error that the log's time may always have, in milliseconds.
     static let clockMargin: Int64 = 10_000

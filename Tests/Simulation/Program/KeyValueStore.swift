@@ -7,7 +7,7 @@ import RaftApply
 final class KeyValueStore: @unchecked Sendable {
     /// One of the application's own entries.
     struct Change {
-        let writes: [NewWrite]
+        var writes: [NewWrite]
         let regions: [RegionID]
         let time: Timestamp
     }
@@ -19,20 +19,26 @@ final class KeyValueStore: @unchecked Sendable {
     private final class Mirror: @unchecked Sendable {
         let region: RegionID
         var map: [[UInt8]: [UInt8]] = [:]
-        /// Whether an origin's sequence has skipped a number, or gone back, in this round.
+        /// Whether an origin's sequence has gone back, or has skipped a number without a reason, in this round.
         var hasGap = false
-        var lastSequences: [RegionID: UInt64] = [:]
-        private var received: [WriteIdentity: OutstandingWrite] = [:]
+        /// The last write of each origin.
+        var lastWrites: [RegionID: OutstandingWrite] = [:]
+        var received: ReceivedWrites
 
-        init(_ region: RegionID) { self.region = region }
+        init(_ region: RegionID) {
+            self.region = region
+            received = ReceivedWrites(in: region)
+        }
 
         func receive(_ write: OutstandingWrite) {
-            if let earlier = received.updateValue(write, forKey: write.identity) {
-                if earlier != write { report.fail("Lost: \(region) has received two writes as \(write.identity).") }
-                return
-            }
-            if let last = lastSequences.updateValue(write.sequence, forKey: write.origin), write.sequence != last + 1 {
-                hasGap = true
+            let last = lastWrites[write.origin]
+            let isNext = write.sequence - 1 == last?.sequence
+            let isNew = received.insert(write)
+            if isNew || isNext { lastWrites[write.origin] = write }
+            guard isNew else { return }
+            if let last, !isNext {
+                let isJump = write.sequence > last.sequence && write.timestamp != last.timestamp
+                if isJump { report.count(.jumpOfSequences) } else { hasGap = true }
             }
             map[write.key] = write.kind == .put ? write.value : nil
         }
@@ -46,11 +52,16 @@ final class KeyValueStore: @unchecked Sendable {
 
     /// The result of all committed entries.
     var dataset: Dataset = [:]
+    var twin: TwinCluster?
     private let cluster: Cluster
     private let client: Client
     private let mirrors = regions.map(Mirror.init)
     private var tasks: [Task<Void, Never>] = []
     private var isRunning = false
+    private var admitsClients = true
+    /// How often the plugs have had a reason to let their sequence numbers jump; each write has it as its timestamp.
+    private var jumps: Int64 = 0
+    private var lastTime = Timestamp(milliseconds: 0)
 
     init(_ cluster: Cluster) {
         self.cluster = cluster
@@ -84,17 +95,63 @@ final class KeyValueStore: @unchecked Sendable {
         }
         let change = Change(writes: writes, regions: regions, time: time)
         network.send(from: endpoint, to: raft.endpoint.host) { [self] in
-            guard isRunning, cluster.engineHost === raft.endpoint.host, raft.commit(change) else { return }
-            for region in regions {
-                for write in change.writes {
-                    dataset[region, default: [:]][write.key] = write.kind == .put ? write.value : nil
-                }
+            guard isRunning, admitsClients, cluster.engineHost === raft.endpoint.host else { return }
+            commit(change, in: raft)
+        }
+    }
+
+    @discardableResult
+    private func commit(_ change: Change, in raft: RaftEngine) -> Bool {
+        // The plugs take the log's time if that is later than the entry's.
+        let logTimeMax = Timestamp(milliseconds: SystemTime().wallMilliseconds + cluster.lead + Excuses.clockMargin)
+        if raft.hasNewSession || max(change.time, logTimeMax) >= lastTime.advanced(by: 60_000) { jumps += 1 }
+        var change = change
+        for index in change.writes.indices { change.writes[index].timestamp = Timestamp(milliseconds: jumps) }
+        guard raft.commit(change) else { return false }
+        lastTime = change.time
+        for region in change.regions {
+            for write in change.writes {
+                dataset[region, default: [:]][write.key] = write.kind == .put ? write.value : nil
             }
         }
+        twin?.commit(beside: change)
+        return true
+    }
+
+    /// Continues with the map of a log that has lost its tail.
+    func goBack(to dataset: Dataset, admitsClients: Bool) {
+        self.dataset = dataset
+        self.admitsClients = admitsClients
+        jumps += 1
+    }
+
+    /// Admits the clients, and queues the whole map, with a deletion of each key that only a region has.
+    func resynchronise() async {
+        admitsClients = true
+        for mirror in mirrors {
+            // A gap may stem from a drop whose mark the log has lost.
+            mirror.lastWrites = [:]
+            mirror.hasGap = false
+            while case .raft(let raft) = cluster.engine, !commit(copy(for: mirror), in: raft) { await pause(100) }
+        }
+    }
+
+    private func copy(for mirror: Mirror) -> Change {
+        let map = dataset[mirror.region, default: [:]]
+        let keys = Set(map.keys).union(mirror.map.keys).sorted { $0.lexicographicallyPrecedes($1) }
+        let writes = keys.map { key in map[key].map { NewWrite.put(key, $0) } ?? .delete(key) }
+        return Change(
+            writes: writes,
+            regions: [mirror.region],
+            time: Timestamp(milliseconds: SystemTime().wallMilliseconds)
+        )
     }
 
     /// Delivers a region's whole queue.
     private func pull(_ mirror: Mirror) async {
+        for write in await twin?.drain(mirror.region) ?? [] where mirror.received.insert(write) {
+            report.count(.twinDelivery)
+        }
         let entries = await client.retrying { try await $0.head(of: mirror.region, entriesMax: 65_536) }
         for entry in entries { mirror.receive(entry.write) }
         guard let position = entries.last?.position else { return }
@@ -122,7 +179,7 @@ final class KeyValueStore: @unchecked Sendable {
             }
             if region == Self.exact, !afterRestore { report.fail("Lost: \(region) is marked without a restore.") }
             mirror.map = expected
-            mirror.lastSequences = [:]
+            mirror.lastWrites = [:]
             mirror.hasGap = false
             _ = await client.retrying { try await $0.deployment.clearResync(region) }
             report.count(.resynchronisedMap)

@@ -29,6 +29,8 @@ final class Member: @unchecked Sendable {
     /// Whether the member must stop, because its log has lost commands.
     var mustStop = false
     private var generation = 0
+    /// The contents that the plug's only unsynced file had at the earlier power cuts.
+    private var unsyncedVersions: [Data] = []
 
     init(_ number: Int) throws {
         self.number = number
@@ -94,6 +96,23 @@ final class Member: @unchecked Sendable {
             try? FileManager.default.removeItem(atPath: oldDirectory)
         }
     }
+
+    /// Replaces the directory of a killed member with the copy at `path`.
+    func restoreVolume(from path: String) throws {
+        try FileManager.default.removeItem(atPath: directory)
+        try FileManager.default.moveItem(atPath: path, toPath: directory)
+    }
+
+    /// Turns a kill into a power cut, which can leave anything of a file that was not synced.
+    func damageUnsyncedFile() throws {
+        let file = URL(fileURLWithPath: directory + "/state/UNSYNCED")
+        guard let newest = try? Data(contentsOf: file) else { return }
+        let (older, cut) = (unsyncedVersions.randomElement() ?? Data(), Int.random(in: 0...newest.count))
+        unsyncedVersions.append(newest)
+        let zeros = Data(count: newest.count - cut)
+        let mixtures = [newest.prefix(cut) + older.dropFirst(cut), older.prefix(cut) + newest.dropFirst(cut)]
+        try choose([older, newest.prefix(cut), newest.prefix(cut) + zeros] + mixtures).write(to: file)
+    }
 }
 
 /// The calls that the clients make, on either kind of controller.
@@ -128,6 +147,20 @@ enum Controller {
             }
         if receipts.contains(where: { !$0.duplicates.isEmpty }) { report.count(.repeatedAppend) }
         return receipts
+    }
+
+    func append(new writes: [NewWrite], to regions: [RegionID]) async throws {
+        switch self {
+        case .local(let controller): try await controller.append(new: writes, to: regions)
+        case .replicated(let controller): try await controller.append(new: writes, to: regions)
+        }
+    }
+
+    func heartbeat(_ region: RegionID) async throws {
+        switch self {
+        case .local(let controller): _ = try await controller.heartbeat(region)
+        case .replicated(let controller): try await controller.heartbeat(region)
+        }
     }
 
     func setLimits(_ limits: QueueLimits, for region: RegionID) async throws {

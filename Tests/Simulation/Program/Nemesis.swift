@@ -51,14 +51,14 @@ final class Nemesis: @unchecked Sendable {
         report.note("\(fault), with \(member.host.name)\(member.isLeading ? " (the leader)" : "") or \(region.id)")
         report.count(fault)
         return switch fault {
-        case .kill, .wipe, .restartAll: try kill(member, fault)
+        case .kill, .wipe, .restartAll, .powerCut: try kill(member, fault)
         case .slowDisk, .hungDisk, .frozenDisk, .allDisksSlow: harmDisk(of: member, fault)
         case .fullDisk: fillDisk(of: member)
         case .wrongClock, .leapingClock, .racingClock: harmClock(of: member, fault)
         case .failingReceiver, .stalledReceiver: harmReceiver(of: region, fault)
         case .switchover: switchOver(to: choose(cluster.regions).id)
         case .manualFailover: failOver(member, region)
-        case .rollback, .newCluster, .logGoesBack: restorer.begin(fault)
+        case .rollback, .newCluster, .logGoesBack, .lostQuorum, .restoredVolumes: restorer.begin(fault)
         default: harmNetwork(member, region, fault)
         }
     }
@@ -69,8 +69,10 @@ final class Nemesis: @unchecked Sendable {
     }
 
     private func kill(_ member: Member, _ fault: Fault) throws -> Injection {
-        let victims = fault == .restartAll ? cluster.members.shuffled() : [member]
+        let hitsAll = fault == .restartAll || fault == .powerCut && .random()
+        let victims = hitsAll ? cluster.members.shuffled() : [member]
         for victim in victims { if fault == .wipe { try cluster.wipe(victim) } else { try victim.kill() } }
+        if fault == .powerCut { for victim in victims { try victim.damageUnsyncedFile() } }
         let heal: @Sendable () async -> Void = { [cluster] in
             for victim in victims {
                 cluster.start(victim)

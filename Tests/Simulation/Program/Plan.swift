@@ -10,17 +10,21 @@ enum Setup: String, CaseIterable, ExpressibleByArgument {
     case plugWithIsLeading
     case plugWithReadIndex
     case plugWithBoth
+
+    var hasPlugs: Bool { self != .local && self != .log }
 }
 
 /// The settings of one run: those of the command line, and random ones for the rest.
 struct Plan: CustomStringConvertible {
-    enum Workload: String, CaseIterable, ExpressibleByArgument { case queues, database }
+    enum Workload: String, CaseIterable, ExpressibleByArgument { case queues, database, numbered }
     enum Victim: String, CaseIterable, ExpressibleByArgument { case leader, follower }
 
     let setup: Setup
     let members: Int
     let workload: Workload
     let hasLimits: Bool
+    /// Whether a ``TwinCluster`` delivers to the application's regions too.
+    let hasTwin: Bool
     let faults: [Fault]
     let victim: Victim?
     let overlap: Int?
@@ -38,14 +42,15 @@ struct Plan: CustomStringConvertible {
         let setup = given.setup ?? choose(setups)
         self.setup = setup
         members = setup == .local ? 1 : given.members ?? choose([3, 3, 3, 3, 3, 5])
-        let usesDatabase = Int.random(in: 0..<6) == 0 && !given.faults.contains(where: \.restores)
-        let workload = given.workload ?? (usesDatabase ? .database : .queues)
+        let workloads: [Workload] = [.database, .numbered, .numbered] + Array(repeating: .queues, count: 5)
+        let workload = choose(workloads.filter { given.allows($0, on: setup) })
         self.workload = workload
-        hasLimits = workload == .queues && given.limits ?? .random()
+        hasLimits = workload != .database && given.limits ?? .random()
+        hasTwin = setup.hasPlugs && workload != .database && given.twin ?? choose([true, false, false, false])
         // Each seed enables only a few faults, so that rare pairs of them meet (swarm testing).
-        // A log that goes back needs one setup and a round of its own, so it gets a higher weight.
-        let weighted = Fault.allCases + [.logGoesBack, .logGoesBack]
-        let possible = weighted.filter { $0.applies(to: setup) && (workload == .queues || !$0.restores) }
+        // A log that goes back needs one setup or workload, and a round of its own, so it gets a higher weight.
+        let weighted = Fault.allCases + [.logGoesBack, .lostQuorum, .restoredVolumes].flatMap { [$0, $0] }
+        let possible = weighted.filter { $0.applies(to: setup) && $0.applies(to: workload) }
         faults = given.faults.isEmpty ? Array(possible.shuffled().prefix(.random(in: 2...8))) : given.faults
         victim = given.victim
         overlap = given.overlap
@@ -53,11 +58,11 @@ struct Plan: CustomStringConvertible {
     }
 
     /// Whether the plugs share their log with a ``KeyValueStore``.
-    var hasApplication: Bool { workload == .queues && setup != .local && setup != .log }
+    var hasApplication: Bool { workload != .database && setup.hasPlugs }
 
     var description: String {
-        "\(setup), \(members) members, \(workload)\(hasLimits ? " with limits" : ""), \(rounds) rounds of "
-            + faults.map(\.rawValue).joined(separator: " ")
+        "\(setup), \(members) members, \(workload)\(hasLimits ? " with limits" : ""), "
+            + "\(hasTwin ? "a twin, " : "")\(rounds) rounds of " + faults.map(\.rawValue).joined(separator: " ")
     }
 }
 

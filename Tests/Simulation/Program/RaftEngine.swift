@@ -46,6 +46,8 @@ final class RaftEngine: @unchecked Sendable {
     private var snapshots: [Int: UInt64] = [:]
     /// The snapshot that an operator has last restored, which stands for the entries through its index.
     private var restored: (index: UInt64, path: String)?
+    /// Whether a plug has opened a session since the application's last entry.
+    private(set) var hasNewSession = false
     private var leader: Node?
     private var electionEnd: Int64 = 0
 
@@ -130,6 +132,12 @@ final class RaftEngine: @unchecked Sendable {
     }
 
     private func append(_ entry: Entry) {
+        switch entry {
+        case .engine: break
+        case .plug(let bytes):
+            if (try? CommandEnvelope(decoding: bytes))?.kind == CommandEnvelope.openSession { hasNewSession = true }
+        case .application: hasNewSession = false
+        }
         entries.append(entry)
         for node in nodes { node.commits.continuation.yield() }
     }
@@ -181,6 +189,19 @@ final class RaftEngine: @unchecked Sendable {
         entries.removeFirst(Int(through - trimmed))
         trimmed = through
         report.count(.trimmedLog)
+    }
+
+    /// Whether a member's snapshot and the log have everything, so that the engine can continue from that member alone.
+    func hasWholeHistory(on number: Int) -> Bool { snapshots[number, default: 0] >= trimmed }
+
+    /// An engine without running members, which continues from what the disks of `survivors` have now.
+    func copy(keeping survivors: [Int]) -> RaftEngine {
+        let copy = RaftEngine(voters: voters, setup, snapshotEveryEntries: snapshotEveryEntries)
+        copy.entries = entries
+        copy.trimmed = trimmed
+        copy.snapshots = snapshots.filter { survivors.contains($0.key) }
+        copy.restored = restored
+        return copy
     }
 
     /// The plug of the engine's leader; nil during an election.

@@ -10,7 +10,7 @@ enum RarePath: String, CaseIterable {
     case changeOfLeader, memberGaveWay, waitForSpace, installedSnapshot, trimmedLog, compaction
     case repeatedBatch, repeatedAppend, fullQueue, expiredWrites
     case namedPrimary, lateAcknowledgement
-    case refusedChange, comparedMap, resynchronisedMap
+    case refusedChange, comparedMap, resynchronisedMap, jumpOfSequences, twinDelivery
 }
 
 let report = Report()

@@ -33,6 +33,7 @@ final class Restorer: @unchecked Sendable {
             await previous?.value
             do {
                 switch cluster.engine {
+                case .raft(let raft) where fault.losesTail: try await loseTail(of: raft, fault)
                 case .raft(let raft): try await rollBack(raft, inNewCluster: fault == .newCluster)
                 case .log(let service): try await takeBack(service)
                 case .none: preconditionFailure("\(fault) needs replicas")
@@ -107,6 +108,33 @@ final class Restorer: @unchecked Sendable {
             unlink(path)
             await pause(1000)
         }
+    }
+
+    /// Continues from an earlier moment without a rollback, and then resynchronises the application's regions.
+    private func loseTail(of raft: RaftEngine, _ fault: Fault) async throws {
+        await pause(0...10_000)
+        var survivors = cluster.members
+        if fault == .lostQuorum { survivors = [choose(survivors.filter { raft.hasWholeHistory(on: $0.number) })] }
+        let (earlier, began) = (raft.copy(keeping: survivors.map(\.number)), now)
+        let dataset = cluster.application?.dataset ?? [:]
+        var volumes: [Int: String] = [:]
+        for member in survivors {
+            let path = newPath()
+            try FileManager.default.copyItem(atPath: member.directory, toPath: path)
+            volumes[member.number] = path
+        }
+        await pause(1000...20_000)
+
+        report.note("The log loses the entries of the last \((now - began) / 1000) s.")
+        try cluster.replaceEngine(with: .raft(earlier), volumes: volumes)
+        cluster.rollbacks.append(began...now)
+        // Within a minute of the last write that the log still has, the clients must wait for a leader.
+        let isQuick = Bool.random()
+        cluster.application?.goBack(to: dataset, admitsClients: !isQuick)
+        await pause(isQuick ? 1000...10_000 : 61_000...70_000)
+        for member in cluster.members { cluster.start(member) }
+        while !cluster.members.contains(where: \.isLeading) { await pause(100) }
+        await cluster.application?.resynchronise()
     }
 
     // MARK: A log service

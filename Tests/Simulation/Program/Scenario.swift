@@ -20,7 +20,7 @@ final class Scenario: @unchecked Sendable {
     init(_ plan: Plan) throws {
         let regions: [RegionID] = ["us", "eu", "ap"]
         // These queues belong to clients that send no heartbeats, so they are never promoted.
-        var passive = plan.workload == .queues ? [PullConsumer.region, ExpiryCheck.region, Nemesis.bulkRegion] : []
+        var passive = plan.workload != .database ? [PullConsumer.region, ExpiryCheck.region, Nemesis.bulkRegion] : []
         if plan.hasApplication { passive += KeyValueStore.regions }
         var configuration = FailoverConfiguration(local: "us", regions: regions + passive, automaticFailover: true)
         configuration.leaseMilliseconds = plan.leaseMilliseconds
@@ -29,6 +29,7 @@ final class Scenario: @unchecked Sendable {
         workload =
             switch plan.workload {
             case .queues: QueueWorkload(regions, cluster, plan)
+            case .numbered: NumberedWorkload(regions, cluster)
             case .database: try DatabaseWorkload(regions, cluster)
             }
         cluster.regions = workload.regions
@@ -45,6 +46,7 @@ final class Scenario: @unchecked Sendable {
             try await $0.deployment.configure(configuration, limits: nil, force: false, ifEpoch: nil)
         }
         try await workload.start()
+        if plan.hasTwin { cluster.application?.twin = try await TwinCluster(cluster.configuration) }
         if plan.hasLimits { try await cluster.application?.setLimits() }
         Task { await monitor.run() }
         await pause(cluster.configuration.suspectAfterMilliseconds)
@@ -91,7 +93,7 @@ final class Scenario: @unchecked Sendable {
         if count == 1, !injections[0].mayChangePrimary, monitor.epoch != epoch {
             report.fail("A healthy primary has lost its role.")
         }
-        await cluster.application?.stopAndCompare(afterRestore: faults.contains(where: \.restores))
+        await cluster.application?.stopAndCompare(afterRestore: faults.contains(where: \.undoesWrites))
     }
 
     /// A primary that has just been cut off has sent its last heartbeat at most one renewal of its lease ago.

@@ -13,6 +13,7 @@ import Foundation
     @Option(help: "The number of replicas: 3 or 5.") var members: Int?
     @Option(help: "What the regions write.") var workload: Plan.Workload?
     @Option(help: "Whether the queues have limits.") var limits: Bool?
+    @Option(help: "Whether a second cluster of plugs has the same name and receivers.") var twin: Bool?
     @Option(name: .customLong("fault"), help: "A fault to inject; repeat it for several.") var faults: [Fault] = []
     @Option(help: "The member that gets the faults. With the leader, those of regions go to the primary.") var victim:
         Plan.Victim?
@@ -28,15 +29,19 @@ import Foundation
         }
         guard (setup.map { [$0] } ?? Setup.allCases).contains(where: allows) else {
             throw ValidationError(
-                "These faults do not all apply to one setup. Choose another --setup, or fewer faults."
+                "These faults do not all apply to one setup and workload. Choose others, or fewer faults."
             )
-        }
-        guard workload != .database || !faults.contains(where: \.restores) else {
-            throw ValidationError("A fault that ends in a restore needs --workload queues.")
         }
     }
 
-    func allows(_ setup: Setup) -> Bool { faults.allSatisfy { $0.applies(to: setup) } }
+    func allows(_ setup: Setup) -> Bool {
+        faults.allSatisfy { $0.applies(to: setup) } && Plan.Workload.allCases.contains { allows($0, on: setup) }
+    }
+
+    func allows(_ workload: Plan.Workload, on setup: Setup) -> Bool {
+        workload == self.workload ?? workload && (workload != .numbered || setup.hasPlugs)
+            && faults.allSatisfy { $0.applies(to: workload) }
+    }
 
     func run() throws {
         try report.begin(isVerbose: verbose)
