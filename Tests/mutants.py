@@ -531,8 +531,8 @@ MUTANTS = [
     (
         "a rollback keeps the origin of new writes",
         REPLICA + "Replica/IdentityAllocator.swift",
-        "if let rolledBackAt {",
-        "if let rolledBackAt, !ON {",
+        "if let rolledBackAt = transaction.lastRollback",
+        "@, !ON",
         "RollbackTests/newCluster",
     ),
     (

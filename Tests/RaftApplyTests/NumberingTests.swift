@@ -135,7 +135,7 @@ import Testing
         #expect(identities[0][2].origin != identities[1][2].origin)
     }
 
-    @Test("a store stays valid after more jumps than it remembers, and only a plug's needs the feature")
+    @Test("a store stays valid after more jumps than it remembers, and older programs refuse it")
     func manyJumps() async throws {
         let directory = try TemporaryDirectory()
         let machine = try await FailoverStateMachine.open(at: directory.path, cluster: [7], options: .testing())
@@ -144,10 +144,9 @@ import Testing
         }
         var log = Log()
         _ = try await machine.apply(log.entries)
-        #expect(try await !hasFeature())
+        #expect(try await hasFeature())
         for minute in 0...Int64(StoreLimits.seenRangesMax) { log.write(at: 60_000 * minute) }
         _ = try await machine.apply(Array(log.entries.dropFirst(3)))
-        #expect(try await hasFeature())
         await machine.close()
         #expect(try StoreCheck.run(StoreReader.open(machine.store.path), .full).findings.map(\.message) == [])
         withExtendedLifetime(directory) {}

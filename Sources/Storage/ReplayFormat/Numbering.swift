@@ -1,7 +1,7 @@
 private import HoldfastBytes
 package import RegionFailover
 
-/// The replicated state that keeps replicas from assigning an identity twice: the row `numbering` of the superblock.
+/// The replicated state that keeps replicas from assigning an identity twice.
 ///
 /// Receivers skip a write whose identity they have seen, so a counter in the replicated state is not enough. Two
 /// clusters can have the same name, which the random ``nonce`` in their origins makes harmless. And the log can go back
@@ -9,7 +9,6 @@ package import RegionFailover
 /// numbers jump to the current time whenever it may have happened: after a session was opened, as each restarted member
 /// and each new leader does, and after a long pause between two writes.
 package struct Numbering: Sendable, Hashable {
-    package static let key = Key.text(Superblock.Name.numbering.rawValue)
     /// The pause between two committed writes after which the sequence numbers jump.
     package static let pauseMilliseconds: Int64 = 60_000
 
@@ -44,7 +43,7 @@ package struct Numbering: Sendable, Hashable {
         sessionOpenedAt = nil
     }
 
-    /// The row's fields.
+    /// The fields, with which ``RaftRows/Applied`` ends.
     package func encoded() -> [UInt8] {
         var bytes = [UInt8](bigEndian: nonce)
         bytes.append(bigEndian: sequenceMin)
@@ -54,12 +53,10 @@ package struct Numbering: Sendable, Hashable {
     }
 
     /// Decodes the fields that ``encoded()`` has written.
-    package init(decoding fields: Span<UInt8>) throws(FormatError) {
-        var reader = ByteReader(fields)
+    init(_ reader: inout ByteReader) throws(FormatError) {
         nonce = try reader.number(UInt64.self, "nonce")
         sequenceMin = try reader.number(UInt64.self, "lowest sequence")
         lastWriteAt = Timestamp(milliseconds: try reader.signed("last write"))
         if reader.remaining > 0 { sessionOpenedAt = Timestamp(milliseconds: try reader.signed("last session")) }
-        try reader.end("the row 'numbering'")
     }
 }

@@ -28,6 +28,8 @@ package enum RaftRows {
         package var sum = Hash128.zero
         /// The total size in bytes of the stored parts of multi-part commands that have not arrived completely.
         package var stagedBytes: UInt64 = 0
+        /// How identities are assigned; nil before command version 10, and from a restore until the next command.
+        package var numbering: Numbering?
 
         package init() {}
 
@@ -63,6 +65,7 @@ package enum RaftRows {
             bytes.append(bigEndian: sum.high)
             bytes.append(bigEndian: sum.low)
             bytes.append(bigEndian: stagedBytes)
+            if let numbering { bytes += numbering.encoded() }
             return bytes
         }
 
@@ -77,6 +80,7 @@ package enum RaftRows {
             version = try reader.number(UInt32.self, "version")
             sum = try reader.hash("sum")
             stagedBytes = try reader.number(UInt64.self, "staged bytes")
+            if reader.remaining > 0 { numbering = try Numbering(&reader) }
             try reader.end("the applied row")
         }
     }

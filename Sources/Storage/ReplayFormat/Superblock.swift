@@ -43,8 +43,6 @@ package struct Superblock: Sendable, Hashable {
     package var processedIndex: UInt64 = 0
     /// The committed writes that a replica could not queue.
     package var unqueued: [UnqueuedWrites] = []
-    /// How a replica assigns identities; nil before command version 10, and from a restore until the next command.
-    package var numbering: Numbering?
 
     package static let currentVersion: UInt32 = 1
     /// The feature bit of a store with a journal: a program that ignored the journal would miss committed changes.
@@ -61,7 +59,7 @@ package struct Superblock: Sendable, Hashable {
     package static let movedGapFeature: UInt64 = 32
     /// The feature bit of a store in which a queue starts above position 1: older programs cannot decode its row.
     package static let startPositionFeature: UInt64 = 64
-    /// The feature bit of a store whose committed writes depend on ``numbering``: older programs omit it from a copy.
+    /// The feature bit of a replica with a ``Numbering``: older programs cannot decode the row that has it.
     package static let numberingFeature: UInt64 = 128
     package static let knownIncompatibleFeatures =
         journalFeature | leaseFeature | walFeature | removalFeature | awaitedPrimaryFeature | movedGapFeature
@@ -95,10 +93,9 @@ package struct Superblock: Sendable, Hashable {
     /// are optional too.
     package enum Name: String, CaseIterable, Sendable {
         case format, store, mode, queues, incomplete, backup, clock, journal, outbox, comparison, processed, unqueued
-        case numbering
 
         /// Whether only the store of a replica can have the row.
-        package var isOfReplica: Bool { self == .processed || self == .unqueued || self == .numbering }
+        package var isOfReplica: Bool { self == .processed || self == .unqueued }
     }
 
     /// The fields of each row, without checksums, by name.
@@ -123,7 +120,6 @@ package struct Superblock: Sendable, Hashable {
         if let comparison { rows.append((.comparison, comparison)) }
         if processedIndex > 0 { rows.append((.processed, [UInt8](bigEndian: processedIndex))) }
         if !unqueued.isEmpty { rows.append((.unqueued, UnqueuedWrites.encode(unqueued))) }
-        if let numbering { rows.append((.numbering, numbering.encoded())) }
         return rows
     }
 
@@ -164,7 +160,6 @@ package struct Superblock: Sendable, Hashable {
         comparison = try fields(.comparison)
         if let row = try fields(.processed) { processedIndex = try ControllerRows.number(decoding: row.span) }
         if let row = try fields(.unqueued) { unqueued = try UnqueuedWrites.decode(row.span) }
-        if let row = try fields(.numbering) { numbering = try Numbering(decoding: row.span) }
         guard (incompatibleFeatures & Self.journalFeature != 0) == (journal?.id != nil) else {
             throw FormatError("the rows 'format' and 'journal' do not agree whether there is a journal")
         }

@@ -531,7 +531,7 @@ struct FixtureMaker {
         plug.apply([], at: 1005)
         try plug.sync()
         await plug.close()
-        // The committed fixture `plug` predates command version 10, so only the second one has the row `numbering`.
+        // The committed fixture `plug` predates command version 10, so only the second one has a numbering.
         for name in ["plug", "plug-numbered"] { try keep(name, machine.store.path) }
     }
 

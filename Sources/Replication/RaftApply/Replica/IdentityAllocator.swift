@@ -25,7 +25,7 @@ struct IdentityAllocator: Sendable {
 
     /// Creates the allocator of a member, whose numbers follow both `time` and the highest one that was accepted.
     init(member: String, at time: Timestamp, _ transaction: inout StoreTransaction) throws(HoldfastError) {
-        nonce = transaction.numbering?.nonce
+        nonce = try RaftRows.Applied.read(try transaction.row(RaftRows.appliedKey, in: .raft)).numbering?.nonce
         // The origin changes with each rollback, which makes the queues forget identities that receivers have seen.
         var name = Array(member.utf8)
         if let rolledBackAt = transaction.lastRollback { name.append(bigEndian: rolledBackAt.milliseconds) }
@@ -57,7 +57,7 @@ struct IdentityAllocator: Sendable {
 extension Replica {
     /// Allocates `count` consecutive identities for new writes to `regions`, and returns the first.
     func newIdentity(for count: Int, to regions: [RegionID]) async throws(HoldfastError) -> WriteIdentity {
-        let nonce = stateMachine.holder.published.nonce
+        let nonce = stateMachine.holder.published.applied.numbering?.nonce
         // Without a nonce, as just after a rollback, the allocator in memory remains valid: its numbers only increase.
         if identityAllocator.withLock({ $0 == nil || nonce != nil && $0?.nonce != nonce }) {
             // The first sequence number must be above all those of an earlier process with this member name. The queues

@@ -4,8 +4,8 @@ internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
 
-/// The digest that replicas compare: it covers the store's logical content, the applied index, the log's time and the
-/// sessions.
+/// The digest that replicas compare: it covers the store's logical content, the applied index, the log's time, the
+/// sessions and the numbering.
 struct ReplicaDigest: Sendable {
     var position: AppliedPosition
     var digest: Hash128
@@ -23,6 +23,7 @@ struct ReplicaDigest: Sendable {
         bytes.append(bigEndian: applied.index)
         bytes.append(bigEndian: applied.time.milliseconds)
         bytes.append(bigEndian: applied.version)
+        bytes += applied.numbering?.encoded() ?? []
         position = applied.position
         digest = XXH3.hash128(bytes.span)
     }

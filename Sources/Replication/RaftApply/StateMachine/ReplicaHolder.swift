@@ -15,8 +15,6 @@ final class ReplicaHolder: Sendable {
         var queueBytes: UInt64
         var capacity: QueueCapacity
         var unqueued: [UnqueuedWrites]
-        /// See `Numbering.nonce`.
-        var nonce: UInt64?
         /// The index through which the state includes every entry of the log.
         var coveredIndex: UInt64
         var firstSessionIndex: UInt64?
@@ -33,7 +31,6 @@ final class ReplicaHolder: Sendable {
             lastDigestIndex = state.digests.last ?? 0
             hasChangedSinceDigest = state.hasChangedSinceDigest
             unqueued = state.unqueued
-            nonce = state.numbering?.nonce
             coveredIndex = max(state.applied.lastCommandIndex, state.processedIndex)
         }
     }

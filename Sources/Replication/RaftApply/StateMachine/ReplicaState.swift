@@ -21,7 +21,6 @@ struct ReplicaState: Sendable {
     var queueBytes: UInt64
     var capacity: QueueCapacity
     var unqueued: [UnqueuedWrites]
-    var numbering: Numbering?
     /// See `Superblock.processedIndex`.
     var processedIndex: UInt64
 
@@ -31,7 +30,6 @@ struct ReplicaState: Sendable {
         queueBytes = transaction.queueBytes
         capacity = QueueCapacity(transaction)
         unqueued = transaction.unqueued
-        numbering = transaction.numbering
         processedIndex = transaction.processedIndex
         try Self.checkVersion(applied.version)
         sessions = try SessionTable(transaction, applied)
@@ -68,7 +66,7 @@ struct ReplicaState: Sendable {
     mutating func store(_ transaction: inout StoreTransaction) throws(HoldfastError) {
         try transaction.flushAllSingleWrites()
         try sessions.store(&transaction)
-        if let numbering { try transaction.setNumbering(numbering) }
+        if applied.numbering != nil { transaction.requireNumberingFeature() }
         (applied.sum, applied.stagedBytes) = (sessions.sum, sessions.stagedBytes)
         try transaction.put(applied.encoded(), key: RaftRows.appliedKey, in: .raft)
         (failover, queueBytes) = (transaction.core.failover, transaction.queueBytes)
@@ -123,14 +121,14 @@ struct ReplicaState: Sendable {
     {
         let append = try format("A committed append") { () throws(FormatError) in try CommittedAppend(envelope) }
         let time = append.hasPlausibleTime ? append.time : nil
-        numbering?.recordWrite(at: time, logTime: applied.time)
+        applied.numbering?.recordWrite(at: time, logTime: applied.time)
         try transaction.appendCommitted(
             append.writes,
             to: append.regions,
             at: index,
             enqueuedAt: max(time ?? applied.time, applied.time),
             now: applied.time,
-            numbering: numbering
+            numbering: applied.numbering
         )
     }
 
@@ -140,12 +138,12 @@ struct ReplicaState: Sendable {
     /// whenever they restart together.
     private mutating func updateNumbering(after envelope: CommandEnvelope) {
         guard applied.version >= FailoverCommand.numberingVersion else { return }
-        numbering = numbering ?? Numbering(nonce: envelope.id.session.nonce)
+        applied.numbering = applied.numbering ?? Numbering(nonce: envelope.id.session.nonce)
         guard envelope.kind == CommandEnvelope.openSession else { return }
         let payload = envelope.payload
         let wallTime =
             payload.count == 8 ? Timestamp(milliseconds: Int64(bitPattern: payload.span.bigEndian(at: 0))) : nil
-        numbering?.recordSession(openedAt: wallTime ?? applied.time)
+        applied.numbering?.recordSession(openedAt: wallTime ?? applied.time)
     }
 
     private mutating func executeInSession(

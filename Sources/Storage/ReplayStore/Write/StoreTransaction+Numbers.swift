@@ -1,6 +1,6 @@
 private import HoldfastBytes
 package import RegionFailover
-package import ReplayFormat
+internal import ReplayFormat
 
 // The store assigns identities to the writes of callers that have no log of their own.
 //
@@ -117,18 +117,11 @@ extension StoreTransaction {
         return highest
     }
 
-    /// See `Superblock.numbering`.
-    package var numbering: Numbering? { core.superblock.numbering }
-
-    package mutating func setNumbering(_ numbering: Numbering) throws(HoldfastError) {
-        guard numbering != core.superblock.numbering else { return }
-        core.superblock.numbering = numbering
-        try put(numbering.encoded(), key: Numbering.key, in: .superblock)
-        // Only committed writes need the row to be equal on all replicas. Older tools can still read other replicas.
-        if numbering.sequenceMin > 0, core.superblock.incompatibleFeatures & Superblock.numberingFeature == 0 {
-            core.superblock.incompatibleFeatures |= Superblock.numberingFeature
-            core.superblockChanged = true
-        }
+    /// Makes older programs refuse the store, which now has a `Numbering`.
+    package mutating func requireNumberingFeature() {
+        guard core.superblock.incompatibleFeatures & Superblock.numberingFeature == 0 else { return }
+        core.superblock.incompatibleFeatures |= Superblock.numberingFeature
+        core.superblockChanged = true
     }
 }
 

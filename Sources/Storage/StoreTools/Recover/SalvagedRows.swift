@@ -145,14 +145,16 @@ struct SalvagedRows {
         case .clock: return (try? StoreClock(decoding: known.span))?.isSetBack == true
         // The last 8 bytes are the highest log index in the row.
         case .processed, .unqueued: return fields.suffix(8).lexicographicallyPrecedes(known.suffix(8))
-        case .store, .mode, .incomplete, .backup, .comparison, .numbering: return false
+        case .store, .mode, .incomplete, .backup, .comparison: return false
         }
     }
 
-    private static func appliedIndex(_ value: [UInt8]) -> UInt64 {
-        guard let fields = try? Row.open(value.span, key: RaftRows.appliedKey, in: .raft) else { return 0 }
-        return (try? RaftRows.Applied(decoding: fields.span).index) ?? 0
+    private static func applied(_ value: [UInt8]) -> RaftRows.Applied? {
+        guard let fields = try? Row.open(value.span, key: RaftRows.appliedKey, in: .raft) else { return nil }
+        return try? RaftRows.Applied(decoding: fields.span)
     }
+
+    private static func appliedIndex(_ value: [UInt8]) -> UInt64 { applied(value)?.index ?? 0 }
 
     /// The superblock for a recovered store, with the facts that the salvaged rows keep about the old one.
     ///
@@ -173,6 +175,9 @@ struct SalvagedRows {
         if new.backedUp == nil, hasDamagedBackupRow { new.backedUp = now }
         let features = superblock[.format].flatMap { try? Superblock.format(decoding: $0).1 } ?? 0
         new.hasWAL = features & Superblock.walFeature != 0 || controller[WALState.key] != nil
+        if Self.applied(raft[RaftRows.appliedKey] ?? [])?.numbering != nil {
+            new.incompatibleFeatures |= Superblock.numberingFeature
+        }
         for rows in lost.values { new.incompatibleFeatures |= rows.features }
         for row in regions.values { new.incompatibleFeatures |= row.features }
         return new
