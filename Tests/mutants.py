@@ -781,6 +781,13 @@ MUTANTS = [
         "SimulationTests/clock",
     ),
     (
+        "a member keeps the lead that it has gained alone",
+        REPLICA + "Replica/LogClock.swift",
+        "if state.highestIssued.milliseconds(since: limit) > leadMax",
+        "@, !ON",
+        "LogClockTests/isolated",
+    ),
+    (
         "while a member is dead, a clock that is behind is its own upper bound",
         REPLICA + "Replica/LogClock.swift",
         "peers ?? $0",

@@ -41,6 +41,17 @@ import Testing
         }
     }
 
+    @Test("a member that has run ahead alone keeps only the lead that the log has", arguments: [0, 30_000] as [Int64])
+    func isolated(leadOfLog: Int64) {
+        for second in 1...60 as ClosedRange<Int64> {
+            time.advance(milliseconds: 2000)
+            #expect(elapsed == 2000 * second)
+        }
+        clock.recordApplied(Timestamp(milliseconds: Self.start + 60_000 + leadOfLog))
+        clock.setWallClockBounds(majority: Self.start + 60_000 - clock.steadyMilliseconds, peers: nil)
+        #expect((0...3000).contains(elapsed - 60_000 - leadOfLog))
+    }
+
     @Test("while a member is dead, a clock that is wrong and too fast gains only seconds", arguments: [-hour, hour])
     func deadMember(error: Int64) {
         func report(_ member: String, at milliseconds: Int64) -> MemberReport {

@@ -10,9 +10,9 @@ internal import RegionFailover
 ///
 /// While those clocks are known, the estimate is never behind the majority's reported time, and at most
 /// `slackMilliseconds` (3 s by default) ahead of the upper bound from ``setWallClockBounds(majority:peers:)``. The
-/// clock never runs backwards, so if it is further ahead, it stands still until the bound has caught up. A lead of more
-/// than four times the slack is instead accepted as skew, and added to the bound. While the wall clocks are unknown,
-/// the error has no bound.
+/// clock avoids running backwards, so if it is further ahead, it stands still until the bound has caught up. A lead of
+/// more than four times the slack is instead accepted as skew, and added to the bound, unless only this member has it:
+/// then its clock is set back. While the wall clocks are unknown, the error has no bound.
 final class LogClock: Sendable {
     /// Each offset is a time minus ``LogClock/steadyMilliseconds``.
     private struct State {
@@ -23,6 +23,8 @@ final class LogClock: Sendable {
         var applied: Timestamp
         /// The highest time that this clock has shown.
         var highestIssued: Timestamp
+        /// What this clock showed when it was last compared with the wall clocks.
+        var lastCompared = Timestamp(milliseconds: 0)
         /// The offset of the log's time.
         var offset: Int64
         /// The offsets between which the wall clocks place the true time; nil while they are not known.
@@ -95,12 +97,18 @@ final class LogClock: Sendable {
             let leadMax = 4 * slackMilliseconds
             let lead = max(0, state.offset - latest)
             if state.highestIssued.milliseconds - (now + latest + state.skew) > leadMax {
-                state.skew = lead
+                // That holds only for a time that the log or those clocks have reached. This member has gained any
+                // further lead while it heard from no other, and its next proposal must not move the log there.
+                let reached = max(state.applied, min(state.lastCompared, state.highestIssued))
+                state.skew = max(state.skew, reached.milliseconds - (now + latest))
+                let limit = Timestamp(milliseconds: now + latest + state.skew)
+                if state.highestIssued.milliseconds(since: limit) > leadMax { state.highestIssued = limit }
             } else {
                 // A small lead must not remain as skew, or each further wrong clock could add one slack to it.
                 state.skew = lead > leadMax ? min(state.skew, lead) : 0
             }
             state.offset = boundedOffset(state)
+            state.lastCompared = state.highestIssued
         }
     }
 
