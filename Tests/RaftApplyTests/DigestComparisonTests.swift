@@ -62,6 +62,12 @@ import Testing
         let directory = try TemporaryDirectory()
         let plug = try await Plugs.open(directory.path, "m0")
         let reports = ["m0", "m1"].map { MemberReport(member: $0, syncedIndex: 9, digestIndex: 9, digest: $0, at: 0) }
+        func waits(knowing count: Int, minutes: Int64, isRestart: Bool = true) -> Bool {
+            plug.replica.mayLackMembers(knowing: count, after: 60_000 * minutes, isRestart: isRestart)
+        }
+        #expect(waits(knowing: 2, minutes: 9) && waits(knowing: 3, minutes: 0))
+        #expect(!waits(knowing: 2, minutes: 10) && !waits(knowing: 3, minutes: 1))
+        #expect(!waits(knowing: 2, minutes: 1, isRestart: false))
         try plug.replica.compareDigests([9: "m0"], reports, mayLackMembers: true)
         #expect(throws: HoldfastError.self) {
             try plug.replica.compareDigests([9: "m0"], reports, mayLackMembers: false)

@@ -66,6 +66,17 @@ extension Replica {
         } while (try? await clock.source.sleep(milliseconds: options.maintenanceMilliseconds)) != nil
     }
 
+    /// Whether the cluster may have more than the `count` members whose reports have arrived within `milliseconds`.
+    ///
+    /// A plug learns of the others only from their reports, and forgets them at a restart. Clusters usually have an odd
+    /// size, so an even count then suggests a member that is still down. It gets as much time to return as it would get
+    /// from a plug that had kept running.
+    func mayLackMembers(knowing count: Int, after milliseconds: Int64, isRestart: Bool) -> Bool {
+        guard case .callbacks = source else { return false }
+        let expectsAnother = isRestart && count.isMultiple(of: 2)
+        return milliseconds < (expectsAnother ? PluggedEngine.memberExpiryMilliseconds : options.reportMillisecondsMax)
+    }
+
     /// Compares the members' state digests, and throws `digestMismatch` if a majority cannot agree with this replica.
     ///
     /// Each member votes with the digest in its last report; it has no vote on a digest that was stored at another

@@ -17,7 +17,13 @@ struct StoreRounds: Sendable {
     let last: Lock<StoreStatus>
     let ended = QueueSignal()
 
-    init(synced: UInt64) { last = Lock(StoreStatus(synced: synced)) }
+    /// The index that the replica had applied when it began to run.
+    let initialIndex: UInt64
+
+    init(synced: UInt64) {
+        last = Lock(StoreStatus(synced: synced))
+        initialIndex = synced
+    }
 }
 
 extension Replica {

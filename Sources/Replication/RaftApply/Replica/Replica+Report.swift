@@ -17,6 +17,7 @@ extension Replica {
     func exchangeReports(_ rounds: StoreRounds) async -> HoldfastError? {
         var version: UInt64 = 0
         var firstReportAt: Int64?
+        let isRestart = rounds.initialIndex > 0
         while true {
             let overdue = options.maintenanceMilliseconds + options.maintenanceMilliseconds / 2
             await rounds.ended.wait(for: nil, after: version, atMost: overdue, by: clock.source)
@@ -33,11 +34,10 @@ extension Replica {
                 let now = clock.steadyMilliseconds
                 condition.withLock { $0.reportedAt = now }
                 firstReportAt = firstReportAt ?? now
-                // A plug learns of the other members only from their reports, which take a while after a restart.
-                let isEarly = now - (firstReportAt ?? now) < options.reportMillisecondsMax
-                let mayLackMembers = if case .callbacks = source { isEarly } else { false }
                 let reports = try await readMembers().members.map(\.report)
-                try compareDigests(stored.digests, reports, mayLackMembers: mayLackMembers)
+                let listened = now - (firstReportAt ?? now)
+                let mayLack = mayLackMembers(knowing: reports.count, after: listened, isRestart: isRestart)
+                try compareDigests(stored.digests, reports, mayLackMembers: mayLack)
                 await discardHistoryIfDue()
             } catch {
                 guard error.isOutage else { return stateMachine.stop(error) }
