@@ -27,6 +27,8 @@ struct CallFailure: Error {
         case unreachable
         /// The connection broke, or the gRPC call failed with a transport error instead of a response from etcd.
         case lost
+        /// The member belongs to another cluster than the one that has the log.
+        case foreign
         case cancelled
         case closed
         case other

@@ -4,7 +4,7 @@ internal import HoldfastEtcdProtocol
 internal import SwiftProtobuf
 
 // An endpoint can come back as a cluster of its own, for example after its machine was reinstalled. It then counts as a
-// failed member, and gets no requests. Only if all endpoints belong to other clusters do their responses reach the
+// failed member, and gets no writes. Only if all endpoints belong to other clusters do their responses reach the
 // replica, which then stops, because its log is gone.
 
 extension Cluster {
@@ -35,26 +35,34 @@ extension Cluster {
         guard let id else { return }
         func isForeign(_ connection: Connection) -> Bool { connection.clusterID ?? id != id }
         guard isForeign(connection), !configured.allSatisfy(isForeign) else { return }
-        var failure = CallFailure.retry("\(connection.endpoint) belongs to another etcd cluster")
-        failure.remedy =
-            "Add that member to this replica's cluster again, or remove it from the endpoints. If the cluster is gone, "
-            + "remove the endpoints that do not respond, and follow 'etcd has lost data' in the runbook."
-        failure.summary = "An endpoint of etcd is wrong."
-        throw failure
+        throw CallFailure(
+            effect: .unknown,
+            reason: .foreign,
+            isRetryable: true,
+            message: "\(connection.endpoint) belongs to another etcd cluster",
+            remedy: "Check that this replica's own cluster is running. If it is gone, remove the endpoints that do not "
+                + "respond, and follow 'etcd has lost data' in the runbook. Otherwise add that member to it again.",
+            summary: "An endpoint of etcd is wrong."
+        )
     }
 
     /// Chooses the cluster that has the log, so that a new replica does not create a second log in an empty cluster.
     func findLog() async throws(RequestFailure) {
-        guard id == nil, configured.count > 1, try await call(.range, logIDRequest).kvs.isEmpty else { return }
-        await withDiscardingTaskGroup { group in
-            for connection in configured {
-                group.addTask { [self] in
-                    let reply = try? await attempt(connection, configuration.attemptTimeout) {
-                        try await $0.call(.range, logIDRequest, $1)
-                    }
-                    if let reply, !reply.kvs.isEmpty { id = reply.header.clusterID }
-                }
+        guard id == nil, configured.count > 1 else { return }
+        do throws(RequestFailure) {
+            guard try await call(.range, logIDRequest).kvs.isEmpty else { return }
+        } catch {
+            // Another cluster may refuse this user. Any other failure has occurred on all endpoints.
+            guard error.last.effect != .unknown, !error.last.isRetryable, !Task.isCancelled else { throw error }
+        }
+        // One at a time, because concurrent requests would share the failure of an authentication.
+        for connection in configured where id == nil {
+            let reply = try? await attempt(connection, configuration.attemptTimeout) {
+                try await $0.call(.range, logIDRequest, $1)
             }
+            guard let reply, !reply.kvs.isEmpty else { continue }
+            id = reply.header.clusterID
+            switchMember(from: current, to: connection, .retry("Only that member's cluster has the log."))
         }
     }
 

@@ -84,10 +84,12 @@ final class Cluster: Sendable {
         logging.memberChanged(from: connection.endpoint, to: next.endpoint, reason.message)
     }
 
-    /// Switches to a faster member, if `connection` is the one in use.
-    func switchMember(from connection: Connection, to faster: Connection) {
-        guard state.withLock({ $0.members.switchMember(from: connection, to: faster) }) else { return }
-        logging.memberChanged(from: connection.endpoint, to: faster.endpoint, CallFailure.slow.message)
+    /// Switches to a better member, if `connection` is the one in use.
+    func switchMember(from connection: Connection, to next: Connection, _ reason: CallFailure = .slow) {
+        guard next !== connection, state.withLock({ $0.members.switchMember(from: connection, to: next) }) else {
+            return
+        }
+        logging.memberChanged(from: connection.endpoint, to: next.endpoint, reason.message)
     }
 
     /// Tries a request on each member in turn until it succeeds, fails permanently or times out.
@@ -148,7 +150,7 @@ final class Cluster: Sendable {
                 failure = CallFailure(error, wasSent: true, to: connection.endpoint)
             }
             state.withLock { if failure.isServed { $0.outage = nil } else { $0.outage?.recordFailure(failure) } }
-            if failure.remedy != nil { explained = failure }
+            if failure.remedy != nil, explained?.reason != .foreign { explained = failure }
             // Stop shortly before the deadline: another attempt would only time out, and hide the real error.
             let isOver = !failure.isRetryable || isClosed || Task.isCancelled || .now + pause >= deadline
             if isOver {
@@ -157,8 +159,10 @@ final class Cluster: Sendable {
                     failOver(from: connection, failure)
                 }
                 // A timeout or a lost connection does not show the cause, so report the diagnosis of an earlier attempt
-                // instead.
-                if failure.isUnexplained, let explained { failure = failure.explained(by: explained) }
+                // instead. An endpoint of another cluster also matters more than one that is down.
+                if let explained, failure.isUnexplained || explained.reason == .foreign && failure.isRetryable {
+                    failure = failure.explained(by: explained)
+                }
                 throw RequestFailure(last: failure, mayHaveLandedBefore: mayHaveLanded)
             }
             mayHaveLanded = mayHaveLanded || failure.effect == .unknown

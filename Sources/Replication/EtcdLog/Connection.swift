@@ -46,7 +46,7 @@ final class Connection: Sendable {
         self.loop = loop
     }
 
-    /// The cluster ID in the member's last response to a read or a transaction; nil if a call has got no response since.
+    /// The cluster ID in the member's last response to a read or a transaction; nil after a call without a response.
     var clusterID: UInt64? { state.withLock { $0.clusterID } }
 
     /// Calls a unary method.

@@ -38,7 +38,8 @@ struct ForeignClusterTests {
         let log = try own.log(endpoints: own.endpoints + foreign.endpoints) { $0.callTimeout = .seconds(2) }
         if isStarting { log.expect(identity) } else { _ = try await log.identity() }
         own.kill(0)
-        #expect(await code { _ = try await log.identity() } == .logUnavailable)
+        let error = await #expect(throws: HoldfastError.self) { try await log.identity() }
+        #expect(error?.code == .logUnavailable && error?.message.contains("another etcd cluster") == true)
         #expect(await code { _ = try await log.propose([1], as: ProposalID(1, 1)) } != nil)
         try own.start(0)
         try await own.waitUntilHealthy()
