@@ -78,7 +78,7 @@ final class Member: @unchecked Sendable {
     /// The threads of the process cannot be ended. It therefore keeps its files and loses its network, and the member
     /// continues with a copy of the files.
     @discardableResult
-    func kill(losingDisk: Bool = false) throws -> Task<Void, Never> {
+    func kill(losingDisk: Bool = false, losingPower: Bool = false) throws -> Task<Void, Never> {
         let (old, oldDirectory) = (process, directory)
         old?.endpoint.isDead = true
         process = nil
@@ -89,6 +89,8 @@ final class Member: @unchecked Sendable {
         } else {
             try FileManager.default.copyItem(atPath: oldDirectory, toPath: directory)
         }
+        // The disk's faults apply to the copy only once it is mounted, so they cannot hinder this.
+        if losingPower { try damageUnsyncedFile() }
         disk_mount(Int32(number), directory)
         old?.task?.cancel()
         return Task {
@@ -103,8 +105,8 @@ final class Member: @unchecked Sendable {
         try FileManager.default.moveItem(atPath: path, toPath: directory)
     }
 
-    /// Turns a kill into a power cut, which can leave anything of a file that was not synced.
-    func damageUnsyncedFile() throws {
+    /// A power cut can leave anything of a file that was not synced.
+    private func damageUnsyncedFile() throws {
         let file = URL(fileURLWithPath: directory + "/state/UNSYNCED")
         guard let newest = try? Data(contentsOf: file) else { return }
         let (older, cut) = (unsyncedVersions.randomElement() ?? Data(), Int.random(in: 0...newest.count))

@@ -71,8 +71,9 @@ final class Nemesis: @unchecked Sendable {
     private func kill(_ member: Member, _ fault: Fault) throws -> Injection {
         let hitsAll = fault == .restartAll || fault == .powerCut && .random()
         let victims = hitsAll ? cluster.members.shuffled() : [member]
-        for victim in victims { if fault == .wipe { try cluster.wipe(victim) } else { try victim.kill() } }
-        if fault == .powerCut { for victim in victims { try victim.damageUnsyncedFile() } }
+        for victim in victims {
+            if fault == .wipe { try cluster.wipe(victim) } else { try victim.kill(losingPower: fault == .powerCut) }
+        }
         let heal: @Sendable () async -> Void = { [cluster] in
             for victim in victims {
                 cluster.start(victim)

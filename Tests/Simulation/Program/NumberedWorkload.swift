@@ -2,8 +2,8 @@ import Holdfast
 
 /// Regions that send heartbeats, and queue writes for each other whose identities the members assign.
 ///
-/// It takes the place of ``QueueWorkload`` in runs in which the log can go back without a rollback. Epochs and positions
-/// then go back too, so the regions use neither leases nor positions.
+/// It takes the place of ``QueueWorkload`` in runs in which the log can go back without a rollback. Epochs and
+/// positions then go back too, so the regions use neither leases nor positions.
 final class NumberedWorkload: Workload, @unchecked Sendable {
     private final class Service: Region, @unchecked Sendable {
         let id: RegionID
