@@ -57,10 +57,11 @@ extension RaftPlug {
     ///   - index: The index of the entry in the log; it may be 0 only in a call that queues nothing.
     ///   - time: A time that is stored in the entry, usually the result of ``checkAppend(_:to:)``. Never read a clock
     ///     for it here. The age of the writes counts from this time or from the log's time, whichever is later.
-    ///     The sequence numbers jump to this time after an election, a restart of a member, or a minute without writes.
-    /// - Throws: `HoldfastError`, with `invalidConfiguration` for writes at index 0 or for a second, different call with
-    ///   the same index; its writes are not queued. Otherwise `closed`, or the reason why the member has stopped. Every
-    ///   snapshot then fails too, so the log keeps the entry for the next start.
+    ///     The sequence numbers jump to this time after a minute without writes, and after any member has opened a
+    ///     session, as it does when it is elected or restarted.
+    /// - Throws: `HoldfastError`, with `invalidConfiguration` for writes at index 0 or for a second, different call
+    ///   with the same index; its writes are not queued. Otherwise `closed`, or the reason why the member has stopped.
+    ///   Every snapshot then fails too, so the log keeps the entry for the next start.
     public func apply(
         appending writes: [NewWrite],
         to regions: [RegionID],

@@ -90,9 +90,9 @@ public final class RaftPlug: Sendable {
     /// which only advance ``durableIndex``, and may have index 0. The call returns before the entry is applied, but
     /// blocks while 32 MiB of entries are waiting to be applied.
     ///
-    /// The newest entries may be in memory only, so after a restart the engine must
-    /// redeliver everything after its last snapshot, or after ``durableIndex``. A member that notices an omission
-    /// stops with `logConflict`. If the member has stopped, the call does nothing, and every snapshot fails.
+    /// The newest entries may be in memory only, so after a restart the engine must redeliver everything after its last
+    /// snapshot, or after ``durableIndex``. A member that notices an omission stops with `logConflict`. If the member
+    /// has stopped, the call does nothing, and every snapshot fails.
     public func apply(_ entry: some Sequence<UInt8>, at index: UInt64) {
         engine.deliver(LogEntry(index: index, command: Array(entry)))
     }

@@ -9,7 +9,7 @@ internal import ReplayStore
 /// A host whose state is on disk tends to resume after its own applied index. The plug would then lack those calls, and
 /// give their identities to other writes, although it may have delivered them already.
 ///
-/// The file is never synced. It survives a kill, and usually not a power cut, so it can only prove that a call was made.
+/// The file is never synced. It survives a kill, and usually not a power cut, so it proves only that a call was made.
 /// To make sure that a correct host is never stopped, a record counts only if it is intact, belongs to the current
 /// store, and was written when that store was no further than it is now. *Format* in the manual describes the bytes.
 ///
@@ -67,7 +67,7 @@ struct UnsyncedCalls {
 
     /// Records commands before they are applied, with at most one write, whose failure is ignored.
     mutating func record(_ commands: [LogEntry]) {
-        let durableIndex = store.state.durableIndex.withLock { $0 }
+        let durableIndex = durableIndex
         if written?.durableIndex != durableIndex {
             calls.removeAll { $0.index <= durableIndex }
             written = nil
@@ -105,8 +105,10 @@ struct UnsyncedCalls {
 
     /// Deletes the file if all calls are durable, so that it cannot outlive a restore of the other files from a backup.
     func removeIfSynced() {
-        if calls.last?.index ?? 0 <= store.state.durableIndex.withLock({ $0 }) { try? FileSystem.remove(path) }
+        if calls.last?.index ?? 0 <= durableIndex { try? FileSystem.remove(path) }
     }
+
+    private var durableIndex: UInt64 { store.state.durableIndex.withLock { $0 } }
 
     /// Ties a record to its store and to the header, which invalidates whatever a rewrite leaves of the old content.
     private func salt(_ durableIndex: UInt64) -> UInt64 {
@@ -117,7 +119,8 @@ struct UnsyncedCalls {
     /// Decodes the records before the first invalid one, and returns those whose effects the store lacks.
     private func decode(_ bytes: [UInt8]) -> [Call] {
         guard bytes.count >= Self.headerBytes else { return [] }
-        let (writtenAt, durableIndex) = (bytes.span.bigEndian(at: 0), store.state.published.coveredIndex)
+        let writtenAt = bytes.span.bigEndian(at: 0)
+        let durableIndex = durableIndex
         // Otherwise the store is from a backup, and the log may have gone back with it.
         guard writtenAt <= durableIndex else { return [] }
         let salt = salt(writtenAt)
@@ -137,7 +140,7 @@ struct UnsyncedCalls {
             message:
                 "The call for log index \(index) was not on disk when this member was restarted, and the application "
                 + "\(mistake). After a restart, it must repeat every call after the plug's durable index, which is "
-                + "\(store.state.published.coveredIndex), with the same arguments. The member has stopped, and its "
+                + "\(durableIndex), with the same arguments. The member has stopped, and its "
                 + "store is intact. Correct the application, and restart the member. If the log no longer has those "
                 + "entries, wipe this member, so that it receives a snapshot from one that runs. If all members have "
                 + "stopped, choose one, and delete the file \(Self.fileName) in its plug's directory. "

@@ -35,8 +35,8 @@ extension Replica {
 
     /// Opens a client session, within which the replicas deduplicate commands, by proposing an entry to the log.
     ///
-    /// A leader's session gets its nonce from a reserved range, so that later leaders can find and end it. The payload is
-    /// this member's wall clock, for the `Numbering`.
+    /// A leader's session gets its nonce from a reserved range, so that later leaders can find and end it. The payload
+    /// is this member's wall clock, for the `Numbering`.
     package func openSession(ofLeader isOfLeader: Bool = false) async throws(HoldfastError) -> SessionID {
         let nonces = SessionID.leaderNonces
         let nonce = isOfLeader ? UInt64.random(in: nonces) : UInt64.random(in: 1..<nonces.lowerBound)

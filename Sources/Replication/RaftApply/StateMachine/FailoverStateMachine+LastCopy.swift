@@ -135,7 +135,8 @@ extension HoldfastError {
     /// How a cluster of plugs continues from one member, after the operator has chosen it.
     static let continueAloneAdvice =
         "Then follow 'Recover from a lost quorum' in the manual: make the Raft engine continue with that member alone, "
-        + "take a snapshot, add the other members again with empty directories, and resynchronise every region."
+        + "take a snapshot and discard the log before it, add the other members again with empty directories, and "
+        + "resynchronise every region."
 
     static func lastCopy(in path: String, _ reason: String) -> Self {
         Self(

@@ -40,8 +40,8 @@ public enum ConformanceRule: Int, Sendable, Hashable, CaseIterable {
     case parts
     /// Members compare digests of their states to detect divergence.
     ///
-    /// They do so at intervals of 1,024 entries or more. A member that differs from the majority stops. If there is no
-    /// majority, all members stop.
+    /// They do so after an election or a restart, and within a minute of any change. A member that differs from the
+    /// majority stops. If there is no majority, all members stop.
     case digests
     /// A replica stops before a command that it does not know.
     ///
