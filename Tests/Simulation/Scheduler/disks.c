@@ -170,6 +170,9 @@ int fallocate(int file, int mode, off_t offset, off_t length) {
     return admit_write(file, offset + length) ? REAL(fallocate)(file, mode, offset, length) : -1;
 }
 
+// Space is counted by the files' sizes, so a sparse extension would be a way around a full disk.
+int ftruncate(int file, off_t length) { return admit_write(file, length) ? REAL(ftruncate)(file, length) : -1; }
+
 int statvfs(const char *path, struct statvfs *status) {
     if (REAL(statvfs)(path, status) != 0) return -1;
     status->f_frsize = 4096;
