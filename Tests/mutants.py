@@ -739,6 +739,13 @@ MUTANTS = [
         "UnsyncedCallsTests/newerFile",
     ),
     (
+        "the first call after a sync waits unrecorded",
+        REPLICA + "Plug/ApplyQueue.swift",
+        "&& !state.expeditesNext",
+        "&& (ON || !state.expeditesNext)",
+        "UnsyncedCallsTests/firstCall",
+    ),
+    (
         "a torn record stops a correct host",
         REPLICA + "Plug/UnsyncedCalls.swift",
         "guard XXH3.hash64(record",

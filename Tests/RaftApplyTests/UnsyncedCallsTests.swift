@@ -140,6 +140,21 @@ import Testing
         #expect(try await restart { try Self.call($0, at: 106) } == nil)
     }
 
+    @Test("the first call after a periodic sync is recorded without waiting for others") func firstCall() async throws {
+        let plug = try await Plugs.open(directory.appending("lingering"))
+        plug.engine.applyQueue.enqueue(Self.entry(1), lingerMilliseconds: 3_600_000)
+        try await until { plug.durableIndex == 1 }
+        await plug.close()
+
+        let queue = ApplyQueue()
+        queue.expediteNext()
+        for entry in [LogEntry(index: 1, command: []), Self.entry(2)] {
+            queue.enqueue(entry, lingerMilliseconds: 3_600_000)
+            guard case .apply(let entries) = await queue.next() else { break }
+            #expect(entries == [entry])
+        }
+    }
+
     private static func entry(_ index: UInt64) -> LogEntry {
         LogEntry(index: index, command: CommittedAppend([.put("\(index)", "v")], to: ["eu"], time: time).encoded())
     }

@@ -23,6 +23,8 @@ final class ApplyQueue: Sendable {
         /// Whether the entries must be applied now, instead of waiting for more.
         var isDue = false
         var hasTimer = false
+        /// Whether the next command is due as soon as it arrives.
+        var expeditesNext = false
         /// The highest index for which a read has waited.
         var awaitedIndex: UInt64 = 0
 
@@ -82,7 +84,8 @@ final class ApplyQueue: Sendable {
                 }
                 state.entries.append(entry)
                 state.bytes += entry.command.count
-                let canWait = lingerMilliseconds > 0 && entry.index > state.awaitedIndex
+                let canWait = lingerMilliseconds > 0 && entry.index > state.awaitedIndex && !state.expeditesNext
+                if !entry.command.isEmpty { state.expeditesNext = false }
                 state.isDue = state.isDue || !canWait || state.bytes >= Self.lingerBytesMax
                 if !state.isDue { startsTimer = !exchange(&state.hasTimer, with: true) }
                 return false
@@ -105,6 +108,12 @@ final class ApplyQueue: Sendable {
             state.awaitedIndex = max(state.awaitedIndex, index)
         }
         wakeApplyLoop()
+    }
+
+    /// Makes the queued entries due now, and also the next command that arrives.
+    func expediteNext() {
+        state.withLock { $0.expeditesNext = true }
+        flush()
     }
 
     /// Waits until all entries delivered so far are applied, and then pauses the apply loop.

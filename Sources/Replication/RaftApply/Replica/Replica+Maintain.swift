@@ -59,6 +59,9 @@ extension Replica {
         let stored = try await stateMachine.store.disk.timing { () async throws(HoldfastError) in
             let digests = try await stateMachine.storedDigests()
             let synced = try await sync(rounds.fullDisk) ?? status.last.withLock { $0.synced }
+            // After a kill, one unsynced call on record suffices to notice a host that skips them all. Only the apply
+            // loop records calls, so the first one after a sync must not wait for others.
+            if case .callbacks(let engine) = source { engine.applyQueue.expediteNext() }
             let pages = try await stateMachine.store.pageBytes()
             return StoreStatus(synced: synced, digests: digests, space: space(liveBytes: pages.live))
         }
