@@ -23,10 +23,12 @@ struct IdentityAllocator: Sendable {
     private static let blockSize: UInt64 = 4096
     private static let blocksMax = 1024
 
-    /// Creates the allocator of a member, whose numbers follow both `time` and the highest one that was accepted.
+    /// Creates a member's allocator.
+    ///
+    /// Its first sequence number is derived from `time`, unless the queues have already accepted a higher one.
     init(member: String, at time: Timestamp, _ transaction: inout StoreTransaction) throws(HoldfastError) {
         nonce = try RaftRows.Applied.read(try transaction.row(RaftRows.appliedKey, in: .raft)).numbering?.nonce
-        // The origin changes with each rollback, which makes the queues forget identities that receivers have seen.
+        // A rollback makes the queues forget identities that receivers have seen, so each one needs a new origin.
         var name = Array(member.utf8)
         if let rolledBackAt = transaction.lastRollback { name.append(bigEndian: rolledBackAt.milliseconds) }
         if let nonce { name.append(bigEndian: nonce) }
@@ -57,9 +59,12 @@ struct IdentityAllocator: Sendable {
 extension Replica {
     /// Allocates `count` consecutive identities for new writes to `regions`, and returns the first.
     func newIdentity(for count: Int, to regions: [RegionID]) async throws(HoldfastError) -> WriteIdentity {
-        let nonce = stateMachine.holder.published.applied.numbering?.nonce
         // Without a nonce, as just after a rollback, the allocator in memory remains valid: its numbers only increase.
-        if identityAllocator.withLock({ $0 == nil || nonce != nil && $0?.nonce != nonce }) {
+        func isCurrent(_ allocator: IdentityAllocator?, nonce: UInt64?) -> Bool {
+            allocator.map { nonce == nil || $0.nonce == nonce } ?? false
+        }
+        let nonce = stateMachine.holder.published.applied.numbering?.nonce
+        if !identityAllocator.withLock({ isCurrent($0, nonce: nonce) }) {
             // The first sequence number must be above all those of an earlier process with this member name. The queues
             // know them after a linearizable read, even if that process had a fast clock. The time covers queues that
             // have been removed, and writes that the log has lost.
@@ -69,7 +74,7 @@ extension Replica {
             let new = try await stateMachine.store.transact { (transaction) throws(HoldfastError) in
                 try IdentityAllocator(member: member, at: time, &transaction)
             }
-            identityAllocator.withLock { if $0 == nil || new.nonce != nil && $0?.nonce != new.nonce { $0 = new } }
+            identityAllocator.withLock { if !isCurrent($0, nonce: new.nonce) { $0 = new } }
         }
         return identityAllocator.withLock { numbers in
             guard let first = numbers?.allocate(count, for: regions) else {

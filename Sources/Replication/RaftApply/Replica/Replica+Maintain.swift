@@ -17,13 +17,7 @@ struct StoreRounds: Sendable {
     let last: Lock<StoreStatus>
     let ended = QueueSignal()
 
-    /// The index that the replica had applied when it began to run.
-    let initialIndex: UInt64
-
-    init(synced: UInt64) {
-        last = Lock(StoreStatus(synced: synced))
-        initialIndex = synced
-    }
+    init(synced: UInt64) { last = Lock(StoreStatus(synced: synced)) }
 }
 
 extension Replica {

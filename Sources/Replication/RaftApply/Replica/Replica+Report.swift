@@ -14,10 +14,9 @@ extension Replica {
     ///
     /// If a round is overdue, the member reports without it. The other members thus learn what is wrong with this one,
     /// and it learns whether one of them can take over.
-    func exchangeReports(_ rounds: StoreRounds) async -> HoldfastError? {
+    func exchangeReports(_ rounds: StoreRounds, isRestart: Bool) async -> HoldfastError? {
         var version: UInt64 = 0
         var firstReportAt: Int64?
-        let isRestart = rounds.initialIndex > 0
         while true {
             let overdue = options.maintenanceMilliseconds + options.maintenanceMilliseconds / 2
             await rounds.ended.wait(for: nil, after: version, atMost: overdue, by: clock.source)

@@ -203,9 +203,12 @@ public final class Replica: Sendable {
             }
             // A plug applies entries on a thread of its own. If the disk blocks it, the other tasks must go on.
             let executor: (any TaskExecutor)? = if case .callbacks = source { globalConcurrentExecutor } else { nil }
-            let status = StoreRounds(synced: stateMachine.applied.index)
+            let initialIndex = stateMachine.applied.index
+            let status = StoreRounds(synced: initialIndex)
             group.addTask(executorPreference: executor) { await self.runStoreMaintenance(status) }
-            group.addTask(executorPreference: executor) { await self.exchangeReports(status) }
+            group.addTask(executorPreference: executor) {
+                await self.exchangeReports(status, isRestart: initialIndex > 0)
+            }
             group.addTask(executorPreference: executor) { await self.runElectionLoop() }
             for loop in [assessCondition, watchRegions, requestDigests] {
                 group.addTask(executorPreference: executor) {
