@@ -16,9 +16,9 @@ struct DigestSchedule {
         var leaderships: Int
     }
 
-    /// How long the leader lets a change wait for a comparison.
+    /// How long after a change of the state the leader requests a digest.
     private static let leaderDelayMilliseconds: Int64 = 40_000
-    /// A follower asks too, but later, because the leader knows nothing of a change that it has missed.
+    /// The same for a follower, which must request one too in case the leader has missed the change.
     private static let followerDelayMilliseconds: Int64 = 50_000
 
     /// The situation at the last comparison that this member asked for; nil after a restart.
