@@ -1,11 +1,11 @@
 """holdfast.Receiver on PostgreSQL: the tenant that each entry gets, and the round trips that an entry costs."""
 
 import contextlib
+import inspect
 import itertools
 import pathlib
 import re
-import unittest
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 from unittest import mock
 
@@ -13,70 +13,18 @@ import django
 import holdfast
 import psycopg
 import psycopg2.extras
-import python_apps
 import sqlalchemy
 from django.db import transaction
-from python_servers import pgbouncer, postgres
+from python_servers import pgbouncer
+from python_tenants import INSERT, TenantCase, driver_cursor
 from test_python_receiver import LINKS, post, run_script, scripts
 
-SCHEMAS = ("acme", "beta", "public")
-INSERT = "INSERT INTO users DEFAULT VALUES"
 LOOKUP = "SELECT FROM tenants"
 UNRECOGNISED = "SELECT set_config(name, 'acme', {}) FROM lower('ROLE') AS name"
 SEATS = "CREATE TABLE seats (id int CONSTRAINT seat UNIQUE DEFERRABLE)"
 
 
-class TenantTest(unittest.TestCase):
-    @classmethod
-    def setUpClass(cls) -> None:
-        cls.database = cls.enterClassContext(postgres())
-        cls.observer = cls.enterClassContext(python_apps.connect(cls.database))
-        cls.observer.execute("CREATE ROLE acme; ALTER ROLE test SET log_statement = 'all'")
-        django.conf.settings.configure(DATABASES={"default": python_apps.django_settings(cls.database)})
-        django.setup()
-
-    def setUp(self) -> None:
-        for name in SCHEMAS:
-            self.observer.execute(f"DROP SCHEMA IF EXISTS {name} CASCADE; CREATE SCHEMA {name}")
-            self.observer.execute(f"CREATE TABLE {name}.users (role text)")
-        self.observer.execute("CREATE TABLE tenants (); GRANT ALL ON SCHEMA acme TO acme")
-        self.observer.execute("GRANT ALL ON acme.users TO acme")
-        self.positions = itertools.count(step=100)
-
-    def connect(self) -> Any:
-        return psycopg.connect(self.database)
-
-    def engine(self, driver: str, **options: object) -> sqlalchemy.Engine:
-        engine = sqlalchemy.create_engine(python_apps.sqlalchemy_url(self.database, driver), connect_args=options)
-        self.addCleanup(engine.dispose)
-        return engine
-
-    def receiver(self, source: Any, apply: Callable[..., object] = run_script) -> holdfast.Receiver:
-        return self.enterContext(contextlib.closing(holdfast.Receiver(source, apply)))
-
-    def receivers(self, apply: Callable[..., object] = run_script) -> Iterator[holdfast.Receiver]:
-        for source in self.connect, self.engine("psycopg"), self.engine("psycopg2"), holdfast.DjangoDatabase():
-            yield self.receiver(source, apply)
-
-    def send(self, app: holdfast.Receiver, *values: str, status: int = 200) -> None:
-        self.assertEqual(post(app, scripts(*values, first=next(self.positions)), holdfast_stream="s"), status, values)
-
-    def take_rows(self) -> list[int]:
-        return [self.observer.execute(f"DELETE FROM {name}.users").rowcount for name in SCHEMAS]
-
-    def cached(self, path: str) -> Callable[[Any, holdfast.Entry], None]:
-        """An `apply` that sends SET only if its connection has another tenant."""
-        selected: dict[object, bytes] = {}
-
-        def apply(handle: Any, entry: holdfast.Entry) -> None:
-            cursor = (handle if hasattr(handle, "cursor") else handle.connection().connection).cursor()
-            if selected.get(cursor.connection) != entry.value:
-                cursor.execute(f"SET search_path = {path.format(entry.value.decode())}")
-                selected[cursor.connection] = entry.value
-            cursor.execute(INSERT)
-
-        return apply
-
+class InferredScopeTest(TenantCase):
     def test_a_cached_tenant_outlasts_its_entry_and_its_batch(self) -> None:
         for path in "{}, public", "{}":
             for app in self.receivers(self.cached(path)):
@@ -196,21 +144,116 @@ class TenantTest(unittest.TestCase):
         post(app, body)
         self.assertEqual((post(app, body), self.take_rows()), (200, [1, 0, 0]))
 
-    def send_on_other_cursors(self, selection: str, expected: list[int]) -> None:
+    def test_a_tenant_on_a_cursor_of_an_explicit_class_ends_with_its_entry(self) -> None:
         def dictionary_cursor(session: Any) -> Any:
             return session.connection().connection.cursor(cursor_factory=psycopg2.extras.RealDictCursor)
 
-        for source, cursor in (self.connect, psycopg.ClientCursor), (self.engine("psycopg2"), dictionary_cursor):
+        sources = (self.connect, psycopg.ClientCursor), (self.engine("psycopg2"), dictionary_cursor)
+        for (source, cursor), scope in itertools.product(sources, ["LOCAL", "SESSION"]):
             app = self.receiver(source, lambda handle, entry, cursor=cursor: cursor(handle).execute(entry.value))
+            with self.assertLogs("holdfast"):
+                self.send(app, f"SET {scope} search_path = acme, public;{INSERT}", INSERT)
+            self.assertEqual(self.take_rows(), [1, 0, 1])
+
+    def test_a_tenant_that_the_cursor_class_of_the_connection_selects_stays(self) -> None:
+        class SelectingCursor(psycopg.Cursor):
+            def execute(self, query: str) -> Any:
+                return super().execute(query.replace("USE", "SET search_path ="))
+
+        app = self.receiver(lambda: psycopg.connect(self.database, cursor_factory=SelectingCursor))
+        self.send(app, "USE acme, public", INSERT)
+        self.assertEqual(self.take_rows(), [1, 0, 0])
+
+    def test_a_tenant_whose_scope_is_in_doubt_ends_with_its_entry(self) -> None:
+        local, lasting = "SET LOCAL search_path = acme", "SET search_path = beta"
+        for body, selection in [
+            (
+                "PERFORM set_config('search_path', 'acme', flag), set_config('app.tenant', '', false)",
+                "SELECT use(true)",
+            ),
+            (f"IF flag THEN {local}; ELSE {lasting}; END IF", "SELECT use(true)"),
+            (f"{local} /* set_config('search_path', 'acme', false) */", "SELECT use(true)"),
+            (f"{lasting}; PERFORM set_config(lower('SEARCH_PATH'), 'acme', true)", "SELECT use(true)"),
+            (f"IF flag THEN {local}; ELSE {lasting}; END IF", "SELECT call_use()"),
+            (lasting, "SELECT set_config(lower('SEARCH_PATH'), 'acme', true)"),
+            ("NULL", "SELECT set_config('search_path', 'acme', 1 = 1), concat('', false)"),
+            ("NULL", f"{local}; SAVEPOINT s; SET LOCAL search_path = public; {lasting}; ROLLBACK TO s"),
+        ]:
+            self.observer.execute(f"""
+                CREATE OR REPLACE FUNCTION use(flag bool) RETURNS void LANGUAGE plpgsql AS $$BEGIN {body}; END$$;
+                CREATE OR REPLACE FUNCTION call_use() RETURNS void LANGUAGE sql AS 'SELECT use(true)'
+            """)
+            app = self.receiver(self.connect)
+            with self.assertLogs("holdfast") as log:
+                for _ in range(2):
+                    self.send(app, f"{selection}; {INSERT}", INSERT, f"{selection}; {INSERT}")
+            self.assertEqual((self.take_rows(), len(log.output)), ([4, 0, 2], 1), (body, selection))
+
+    def test_a_local_tenant_does_not_replace_the_cached_one_of_its_entry(self) -> None:
+        self.observer.execute("""
+            CREATE FUNCTION enter() RETURNS trigger LANGUAGE plpgsql
+            AS $$BEGIN SET LOCAL search_path = acme, public; RETURN NULL; END$$;
+            CREATE TRIGGER enter AFTER DELETE ON tenants EXECUTE FUNCTION enter()
+        """)
+        for selection in "DELETE FROM tenants", "SELECT set_config(lower('SEARCH_PATH'), 'acme', true)":
+            self.send(self.receiver(self.connect), f"SET search_path = beta, public; {selection}; {INSERT}", INSERT)
+            self.assertEqual(self.take_rows(), [1, 1, 0], selection)
+            self.observer.execute("DROP FUNCTION IF EXISTS enter CASCADE")
+
+    def test_executemany_and_callproc_can_select_a_tenant(self) -> None:
+        def execute_many(cursor: Any, arguments: list[object]) -> None:
+            cursor.executemany("SELECT set_config(%s, %s, %s)", [arguments])
+
+        def call_procedure(cursor: Any, arguments: list[object]) -> None:
+            cursor.callproc("set_config", arguments)
+
+        for select, is_local in itertools.product([execute_many, call_procedure], [False, True]):
+
+            def apply(session: Any, entry: holdfast.Entry, select: Any = select, is_local: bool = is_local) -> None:
+                run_script(session, entry)
+                select(session.connection().connection.cursor(), ["search_path", "acme, public", is_local])
+
             with self.assertNoLogs("holdfast"):
-                self.send(app, f"{selection}; {INSERT}", INSERT)
-            self.assertEqual(self.take_rows(), expected)
+                self.send(self.receiver(self.engine("psycopg2"), apply), INSERT, INSERT)
+            self.assertEqual(self.take_rows(), [0, 0, 2] if is_local else [1, 0, 1], select)
 
-    def test_a_local_tenant_on_another_class_of_cursor_ends_with_its_entry(self) -> None:
-        self.send_on_other_cursors("SET LOCAL search_path = acme, public", [1, 0, 1])
+    def test_observing_a_statement_does_not_change_whether_it_is_valid(self) -> None:
+        class RenamingCursor(psycopg2.extensions.cursor):
+            def execute(self, sql: str, args: object = None, *, cursor: object = None) -> None:
+                super().execute(sql, args)
 
-    def test_a_cached_tenant_on_another_class_of_cursor_stays(self) -> None:
-        self.send_on_other_cursors("SET search_path = acme, public", [2, 0, 0])
+        class FinalCursor(psycopg.Cursor):
+            def __init_subclass__(cls) -> None:
+                raise TypeError("This class is final.")
+
+        def connect(**options: Any) -> Callable[[], Any]:
+            return lambda: psycopg.connect(self.database, **options)
+
+        insert = "INSERT INTO users VALUES (set_config('app.name', %s, true))"
+        composed = psycopg.sql.SQL("INSERT INTO users VALUES ({})").format("José")
+        for source, run in [
+            (connect(client_encoding="SQL_ASCII"), lambda cursor: cursor.execute(composed)),
+            (connect(cursor_factory=FinalCursor), lambda cursor: cursor.execute(INSERT)),
+            (connect(), lambda cursor: cursor.executemany(insert, iter([["x"]]))),
+            (connect(), lambda cursor: cursor.execute(insert.replace("%s", "%(a)s"), params={"a": "x", 1: "unused"})),
+            (
+                self.engine("psycopg2", cursor_factory=RenamingCursor),
+                lambda cursor: cursor.execute(args=["x"], cursor=None, sql=insert),
+            ),
+        ]:
+            self.send(self.receiver(source, lambda handle, _, run=run: run(driver_cursor(handle))), "")
+            self.assertEqual(self.take_rows(), [0, 0, 1])
+
+    def test_the_classes_of_the_drivers_are_not_changed(self) -> None:
+        for app in self.receivers():
+            self.send(app, INSERT)
+        for module in psycopg, psycopg2.extras:
+            for name, each in inspect.getmembers(module, inspect.isclass):
+                files = [method.__code__.co_filename for method in vars(each).values() if inspect.isfunction(method)]
+                self.assertFalse([file for file in files if file.startswith(holdfast.__path__[0])], name)
+        with self.connect() as connection:
+            self.send(self.receiver(connection), INSERT)
+            self.assertIs(connection.cursor_factory, psycopg.Cursor)
 
     def test_a_cached_tenant_that_a_function_selects_stays(self) -> None:
         body = "$$BEGIN EXECUTE 'SET search_path = acme, public';END$$"
