@@ -5,13 +5,16 @@ import itertools
 import unittest
 from collections.abc import Callable, Iterator
 from typing import Any
+from unittest import mock
 
 import django.conf
+import django.db
 import holdfast
 import psycopg
+import psycopg_pool
 import python_apps
 import sqlalchemy
-from python_servers import postgres
+from python_servers import pgbouncer, postgres
 from test_python_receiver import post, run_script, scripts
 
 SCHEMAS = ("acme", "beta", "public")
@@ -29,8 +32,10 @@ class TenantCase(unittest.TestCase):
         cls.database = cls.enterClassContext(postgres())
         cls.observer = cls.enterClassContext(python_apps.connect(cls.database))
         cls.observer.execute("CREATE ROLE acme; ALTER ROLE test SET log_statement = 'all'")
-        django.conf.settings.configure(DATABASES={"default": python_apps.django_settings(cls.database)})
-        django.setup()
+        if not django.conf.settings.configured:
+            django.conf.settings.configure(DATABASES={"default": python_apps.django_settings(cls.database)})
+            django.setup()
+        django.db.connections.settings["default"].update(python_apps.django_settings(cls.database))
 
     def setUp(self) -> None:
         for name in SCHEMAS:
@@ -44,9 +49,18 @@ class TenantCase(unittest.TestCase):
         return psycopg.connect(self.database)
 
     def engine(self, driver: str, **options: object) -> sqlalchemy.Engine:
-        engine = sqlalchemy.create_engine(python_apps.sqlalchemy_url(self.database, driver), connect_args=options)
+        """Its pool has one connection, so all its users get the same."""
+        url = python_apps.sqlalchemy_url(self.database, driver)
+        engine = sqlalchemy.create_engine(url, connect_args=options, pool_size=1, max_overflow=0)
         self.addCleanup(engine.dispose)
         return engine
+
+    def pool(self) -> psycopg_pool.ConnectionPool:
+        """A pool with one connection, which `close` returns to it."""
+        return self.enterContext(psycopg_pool.ConnectionPool(self.database, min_size=1, close_returns=True))
+
+    def engine_on(self, pool: psycopg_pool.ConnectionPool, kind: type = sqlalchemy.NullPool) -> sqlalchemy.Engine:
+        return sqlalchemy.create_engine("postgresql+psycopg://", poolclass=kind, creator=pool.getconn)
 
     def receiver(self, source: Any, apply: Callable[..., object] = run_script) -> holdfast.Receiver:
         return self.enterContext(contextlib.closing(holdfast.Receiver(source, apply)))
@@ -73,3 +87,8 @@ class TenantCase(unittest.TestCase):
             cursor.execute(INSERT)
 
         return apply
+
+    def put_django_behind_a_pooler(self) -> None:
+        port = psycopg.conninfo.conninfo_to_dict(self.enterContext(pgbouncer(self.database)))["port"]
+        address = {"HOST": "127.0.0.1", "PORT": port, "USER": "test", "OPTIONS": {}}
+        self.enterContext(mock.patch.dict(django.db.connections.settings["default"], address))

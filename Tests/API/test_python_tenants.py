@@ -1,6 +1,5 @@
 """holdfast.Receiver on PostgreSQL: the tenant that each entry gets, and the round trips that an entry costs."""
 
-import contextlib
 import inspect
 import itertools
 import pathlib
@@ -9,13 +8,10 @@ from collections.abc import Callable
 from typing import Any
 from unittest import mock
 
-import django
 import holdfast
 import psycopg
 import psycopg2.extras
 import sqlalchemy
-from django.db import transaction
-from python_servers import pgbouncer
 from python_tenants import INSERT, TenantCase, driver_cursor
 from test_python_receiver import LINKS, post, run_script, scripts
 
@@ -281,66 +277,6 @@ class InferredScopeTest(TenantCase):
             read(connection)
         self.send(self.receiver(engine, lambda session, _: read(session.connection())), "")
         self.assertEqual(rows[0], rows[1])
-
-    def test_a_second_receiver_on_a_connection_finds_the_applied_identities(self) -> None:
-        with self.connect() as connection:
-            for _ in range(2):
-                self.assertEqual(post(self.receiver(connection), scripts(f"SET search_path = acme; {INSERT}")), 200)
-        self.assertEqual(self.take_rows(), [1, 0, 0])
-
-    def test_a_second_receiver_on_a_connection_can_serve_another_schema(self) -> None:
-        with self.connect() as connection:
-            for schema in "acme", "beta":
-                connection.execute(f"SET search_path = {schema}")
-                connection.commit()
-                self.assertEqual(post(self.receiver(connection), scripts(INSERT)), 200)
-        self.assertEqual(self.take_rows(), [1, 1, 0])
-
-    def put_django_behind_a_pooler(self) -> None:
-        port = psycopg.conninfo.conninfo_to_dict(self.enterContext(pgbouncer(self.database)))["port"]
-        address = {"HOST": "127.0.0.1", "PORT": port, "USER": "test", "OPTIONS": {}}
-        self.enterContext(mock.patch.dict(django.db.connections.settings["default"], address))
-
-    def test_a_second_worker_of_django_behind_a_pooler_finds_the_applied_identities(self) -> None:
-        def apply(connection: Any, entry: holdfast.Entry) -> None:
-            run_script(connection, entry)
-            transaction.on_commit(lambda: connection.cursor().execute("SET search_path = acme"))
-            transaction.on_commit(int)
-
-        self.put_django_behind_a_pooler()
-        for _ in range(2):
-            app = self.receiver(holdfast.DjangoDatabase(), apply)
-            self.assertEqual(post(app, scripts(f"SET search_path = acme; {INSERT}")), 200)
-        self.assertEqual(self.take_rows(), [1, 0, 0])
-
-    def test_a_callback_can_use_a_cached_tenant_behind_a_pooler(self) -> None:
-        self.put_django_behind_a_pooler()
-        self.test_a_callback_can_use_a_cached_tenant_and_leave_it_selected()
-
-    def test_a_callback_can_use_a_cached_tenant_and_leave_it_selected(self) -> None:
-        def apply(connection: Any, entry: holdfast.Entry) -> None:
-            insert(connection, entry)
-            transaction.on_commit(lambda: insert(connection, entry))
-
-        insert, app = self.cached("{}"), self.receiver(holdfast.DjangoDatabase(), apply)
-        for tenants in ["acme"], ["acme", "beta"], ["beta"]:
-            self.send(app, *tenants)
-        self.assertEqual(self.take_rows(), [4, 4, 0])
-
-    def test_the_other_users_of_a_pool_or_a_pooler_do_not_inherit_a_tenant(self) -> None:
-        engine, pooled = self.engine("psycopg"), self.enterContext(pgbouncer(self.database))
-
-        def connect() -> Any:
-            return psycopg.connect(pooled)
-
-        for source, borrow in (engine, engine.raw_connection), (connect, connect):
-            app = self.receiver(source, self.cached("{}, public"))
-            for _ in range(3):
-                self.send(app, "acme", "acme")
-                with contextlib.closing(borrow()) as other:
-                    other.execute(INSERT)
-                    other.commit()
-            self.assertEqual(self.take_rows(), [6, 0, 3])
 
     def test_no_entry_runs_after_a_rollback(self) -> None:
         app = self.receiver(self.connect)
