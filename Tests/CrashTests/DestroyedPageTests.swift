@@ -47,21 +47,28 @@ private struct Subject {
         return try StoreRecover.run(path, to: new, knowing: knowledge, now: Timestamp(milliseconds: 2_000_000))
     }
 
+    /// The data file's pages in a range, whether they are in use or free.
+    func dataPages(_ numbers: Range<Int>) -> [WriteMap.FilePage] {
+        numbers.clamped(to: 0..<map.dataPageCount).map { WriteMap.FilePage(file: DataFile.name, number: $0) }
+    }
+
     /// Overwrites `pages` in a copy, recovers it, and checks the result.
     ///
+    /// `truncates`: Whether the pages are the end of the data file, and are cut off instead.
     /// `expectsIntactWrites`: Whether each write on another page must be recovered. With several destroyed pages, both
     /// copies of the dictionary can be lost.
-    func destroy(_ pages: [WriteMap.FilePage], expectsIntactWrites: Bool = true) async throws {
-        let comment: Comment = "\(name), \(pages.map { "page \($0.number) of \($0.file)" })"
+    func destroy(_ pages: [WriteMap.FilePage], truncates: Bool = false, expectsIntactWrites: Bool = true) async throws {
+        let comment: Comment = "\(name), truncated: \(truncates), \(pages.map { "\($0.number) of \($0.file)" })"
         let scratch = try TemporaryDirectory()
         defer { withExtendedLifetime(scratch) {} }
         let damaged = scratch.appending("damaged")
         try copyCrashed(path, to: damaged)
-        for page in pages {
+        for page in truncates ? pages.prefix(1) : pages[...] {
             let file = try FileHandle(forUpdating: URL(fileURLWithPath: "\(damaged)/\(page.file)"))
             try file.seek(toOffset: UInt64(page.number * WriteMap.pageSize))
             // Zeros in the journal's last record would look like a write that a crash has prevented.
-            try file.write(contentsOf: Data(repeating: page.file == DataFile.name ? 0 : 0xA5, count: WriteMap.pageSize))
+            let bytes = Data(repeating: page.file == DataFile.name ? 0 : 0xA5, count: WriteMap.pageSize)
+            if truncates { try file.truncate(atOffset: file.offset()) } else { try file.write(contentsOf: bytes) }
             try file.close()
         }
         await #expect(throws: Never.self, comment) {
@@ -71,6 +78,10 @@ private struct Subject {
             let missing = compare(contents, report, comment)
             let withheld = missing.subtracting(pages.flatMap { map.writes[$0] ?? [] }).count
             #expect(withheld == 0 || !expectsIntactWrites, comment)
+            // A recovery from one commit may report such a write as lost instead, if the table `lost` is damaged.
+            if expectsIntactWrites, report.isMixed, pages.allSatisfy({ $0.file == DataFile.name }) {
+                #expect(missing.isDisjoint(with: map.journalledWrites), comment)
+            }
             try await deliver(new, contents, comment)
         }
     }
@@ -129,6 +140,22 @@ private struct Subject {
         if kind == .crashed { #expect(subject.map.changeKinds.count == 7, "\(subject.map.changeKinds)") }
         for page in Rounds.sample(subject.map.pages, step: 10) { try await subject.destroy([page]) }
         try await subject.destroy(subject.map.freePages)
+    }
+
+    @Test(
+        "after the loss of a run of pages, or of the file's end, a recovery has every write of the journal",
+        arguments: [VariedStore.Kind.restarted, .selfCompacted],
+        [false, true]
+    )
+    func runs(kind: VariedStore.Kind, truncates: Bool) async throws {
+        let seed = Rounds.seed(3)
+        var random = SplitMix64(seed: seed)
+        let subject = try await Subject(kind, seed: seed)
+        let end = subject.map.dataPageCount
+        for first in [0] + Rounds.sample(Array(1..<end), step: 8) {
+            let last = truncates ? end : first + .random(in: 2...16, using: &random)
+            try await subject.destroy(subject.dataPages(first..<last), truncates: truncates)
+        }
     }
 
     @Test("a recovery makes a working store even if many pages are destroyed") func manyPages() async throws {

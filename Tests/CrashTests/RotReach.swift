@@ -27,7 +27,9 @@ struct RotReach {
         nameless = Dictionary(uniqueKeysWithValues: numbers.map { ("queue-\($0.queue)", $0.region) })
         tables = Dictionary(uniqueKeysWithValues: numbers.map { ($0.region, Table.queue($0.queue).name) })
         let regions = numbers.map { (table: Table.queue($0.queue).name, region: $0.region) }
-        let journal = Journal.salvage(in: path, id: nil, after: nil) { _ in true }
+        let journal = Journal.identities(in: path).compactMap(\.self).first.map {
+            Journal.salvage(in: path, id: $0, after: nil) { _, _ in false }
+        }
         records = try (journal?.records ?? []).map { record in
             var entries: [String: Set<UInt64>] = [:]
             _ = try RowChange.read(record.content.span) { change in

@@ -13,6 +13,10 @@ struct VariedStore {
     enum Kind: CaseIterable {
         /// The files of a killed process, with changes of every kind in both the data file and the journal.
         case crashed
+        /// The files of a killed process whose first commits had no journal, and whose journal has been checkpointed.
+        case restarted
+        /// The files of a process that was killed some time after the store had compacted itself.
+        case selfCompacted
         /// A closed store without free pages, which therefore has no older versions of its rows.
         case compacted
         /// The files of a killed process that uses write-ahead replication, which rules out removals.
@@ -38,6 +42,17 @@ struct VariedStore {
         )
         if kind == .writeAhead {
             try await store.writeAhead()
+        } else if kind == .restarted {
+            try await store.fill()
+            await store.controller.close()
+            options.transactionsBeforeJournal = 8
+            options.journalFileBytes = 64 << 10
+            store.controller = try await .open(at: live, options: options, time: time)
+            try await store.edit(adding: "af")
+        } else if kind == .selfCompacted {
+            try await store.fill()
+            try await poll { [controller = store.controller] in try await controller.store.compact() }
+            try await store.edit(adding: "af")
         } else {
             try await store.fill()
             await store.controller.close()

@@ -26,6 +26,11 @@ struct WriteMap {
     /// The kinds of change in the journal.
     private(set) var changeKinds: Set<RowChange.Kind> = []
 
+    /// The number of pages of the data file, up to the last one that was ever used.
+    var dataPageCount: Int { (pages + freePages).count { $0.file == DataFile.name } }
+    /// The writes that have a copy in the journal.
+    var journalledWrites: Set<Slot> { Set(writes.filter { $0.key.file != DataFile.name }.values.joined()) }
+
     init(_ path: String) throws {
         try mapDataFile(path)
         for name in try FileManager.default.contentsOfDirectory(atPath: path).sorted() where name.hasPrefix("journal.")

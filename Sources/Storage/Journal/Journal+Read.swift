@@ -76,48 +76,50 @@ extension Journal {
     ///
     /// - Parameters:
     ///   - directory: The directory with the files.
-    ///   - id: The journal's identity; if nil, it is taken from the first readable file.
-    ///   - number: The last record that is not needed; nil if it is unknown.
-    ///   - isNeeded: If `number` is nil, decides whether a record with this mark is needed.
-    /// - Returns: Every undamaged record that is needed, and all damage; nil if no identity is known.
+    ///   - id: The journal's identity.
+    ///   - number: A record that is known to be checkpointed, like all before it; nil if none is.
+    ///   - isCheckpointed: Whether the record with this mark and content is known to be checkpointed too.
+    /// - Returns: Every undamaged record, and all damage that can affect those after the last checkpointed one.
     package static func salvage(
         in directory: String,
-        id: JournalID?,
+        id: JournalID,
         after number: UInt64?,
-        isNeeded: (_ mark: UInt32) -> Bool
-    ) -> JournalSalvage? {
-        guard let id = id ?? findID(in: directory) else { return nil }
+        isCheckpointed: (_ mark: UInt32, _ content: [UInt8]) -> Bool
+    ) -> JournalSalvage {
         let scan = JournalScan(directory, id: id)
         var remains = JournalSalvage(losses: scan.faults.map { .file($0) })
-        let needed = scan.records.filter { found in
-            number.map { found.key > $0 } ?? isNeeded(found.value.sector.mark)
+        var checkpoint = number
+        var intact: [(number: UInt64, content: [UInt8])] = []
+        for (number, trace) in scan.records.sorted(by: { $0.key < $1.key }) where trace.isComplete {
+            guard let content = scan.readContent(number, trace) else { continue }
+            intact.append((number, content))
+            if isCheckpointed(trace.sector.mark, content) { checkpoint = max(checkpoint ?? 0, number) }
         }
-        var last = number ?? needed.keys.min().map { $0 - 1 } ?? 0
-        for (number, trace) in needed.sorted(by: { $0.key < $1.key }) {
-            guard trace.isComplete, let content = scan.readContent(number, trace) else { continue }
-            if number > last &+ 1 { remains.losses.append(.record(scan.damage(after: last))) }
-            remains.records.append((number, content))
+        guard let start = checkpoint ?? scan.records.keys.min().map({ $0 - 1 }) else { return remains }
+        remains.checkpointed = intact.filter { $0.number <= start }
+        remains.records = intact.filter { $0.number > start }
+        var last = start
+        for (number, _) in remains.records {
+            if number > last + 1 { remains.losses.append(.record(scan.damage(after: last))) }
             last = number
         }
         // Check the end for damage only if no loss is listed yet, since a listed loss may itself be the journal's end.
-        if remains.losses.isEmpty, !needed.isEmpty || number != nil,
-            case .damaged(let damage) = classifyEnd(scan, after: last, neededAfter: number ?? last, besideWriter: false)
+        if remains.losses.isEmpty,
+            case .damaged(let damage) = classifyEnd(scan, after: last, neededAfter: start, besideWriter: false)
         {
             remains.losses.append(.record(damage))
         }
         return remains
     }
 
-    /// The identity of the journal in a directory, from its first readable file; nil if there is none.
-    private static func findID(in directory: String) -> JournalID? {
-        for index in fileIndices(in: directory) {
+    /// The identity in the header of each journal file in a directory; nil for a header that cannot be read.
+    package static func identities(in directory: String) -> [JournalID?] {
+        fileIndices(in: directory).map { index in
             let path = JournalDirectory.path(index, in: directory)
             guard let file = try? File(regular: path, O_RDONLY | O_NOFOLLOW),
-                let sector = try? file.read(atMost: Sector.size, at: 0),
-                let header = FileHeader(sector.span, file: index)
-            else { continue }
-            return header.id
+                let sector = try? file.read(atMost: Sector.size, at: 0)
+            else { return nil }
+            return FileHeader(sector.span, file: index)?.id
         }
-        return nil
     }
 }

@@ -105,9 +105,11 @@ package struct JournalDamage: Sendable, Hashable {
     package var next: UInt64?
 }
 
-/// The readable remains of a damaged journal, as returned by ``Journal/salvage(in:id:after:isNeeded:)``.
+/// The readable remains of a damaged journal, as returned by ``Journal/salvage(in:id:after:isCheckpointed:)``.
 package struct JournalSalvage: Sendable {
-    /// The undamaged records that are needed, in order.
+    /// The undamaged records up to the last checkpoint that have not been overwritten yet, in order.
+    package var checkpointed: [(number: UInt64, content: [UInt8])] = []
+    /// The undamaged records after the last checkpoint, in order.
     package var records: [(number: UInt64, content: [UInt8])] = []
     /// The files and records that cannot be read, which may include records that recovery needs.
     package var losses: [JournalLoss] = []

@@ -16,9 +16,10 @@ extension PageFile {
     /// Opens a file for recovery, even if both meta pages are destroyed.
     ///
     /// Without a meta page, the page size is inferred: each page stores its own number, so the size at which the most
-    /// headers match their offsets is chosen. Unreadable sectors are returned as zeros.
+    /// headers match their offsets is chosen. Unreadable sectors are returned as zeros. A file without any valid page is
+    /// opened too, because the journal may still have writes.
     ///
-    /// - Throws: ``PageError`` if no page size matches, or the file cannot be read.
+    /// - Throws: ``PageError`` if the file cannot be read.
     package static func salvaging(_ file: File) throws(PageError) -> PageFile {
         if let whole = try? PageFile(file, isSalvaging: true) { return whole }
         var best: (size: Int, fits: Int)?
@@ -34,10 +35,7 @@ extension PageFile {
             }
             if fits > (best?.fits ?? 0) { best = (size, fits) }
         }
-        guard let best else {
-            throw PageError("no page has a valid number: this is not a data file, or all of it is destroyed")
-        }
-        return PageFile(salvaging: file, pageSize: best.size)
+        return PageFile(salvaging: file, pageSize: best?.size ?? 4096)
     }
 
     /// Calls `body` with each readable pair of the leaf page `number`, even if other parts of the page are damaged.

@@ -39,7 +39,9 @@ package struct PageWalk: Sendable {
     /// tables.
     package private(set) var listed: PageSet
     /// The number of pairs in all tables, according to the list of tables.
-    package private(set) var entries: UInt64 = 0
+    package var entries: UInt64 { entriesByTable.values.reduce(0, &+) }
+    /// The number of rows that each table's record claims, by the table's name.
+    package private(set) var entriesByTable: [String: UInt64] = [:]
     /// Whether all branch and leaf pages and the free list could be read, so that no leaf page is missing.
     package private(set) var isWhole = true
     /// Whether the free list could be read, and has no page that is in use.
@@ -86,7 +88,7 @@ package struct PageWalk: Sendable {
         let tables = try walkTables()
         checkForTornMeta(tables.map(\.1))
         listed = reached
-        entries = tables.reduce(0) { $0 &+ $1.1.entries }
+        entriesByTable = Dictionary(tables.map { ($0.0, $0.1.entries) }, uniquingKeysWith: &+)
         for (name, tree) in tables { try walk(name, tree) { _, _ in } }
         if depth >= .trees { findLeaks() }
     }

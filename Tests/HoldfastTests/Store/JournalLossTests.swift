@@ -10,12 +10,14 @@ import Testing
 @Suite("A store that loses files of its journal", .throttled) struct JournalLossTests {
     private let region: RegionID = "eu-west-1"
 
-    /// Creates a store with a journal whose files have room for 15 small records each.
-    private func deployment() async throws -> Deployment {
+    /// The options for a journal whose files have room for 15 small records each.
+    private static var options: StoreOptions {
         var options = StoreOptions.testing(compressionLevel: 0)
         (options.transactionsBeforeJournal, options.journalFileBytes) = (0, 64 << 10)
-        return try await Deployment(options: options)
+        return options
     }
+
+    private func deployment() async throws -> Deployment { try await Deployment(options: Self.options) }
 
     private func value(_ sequence: UInt64) -> String { "the value of \(sequence)!" }
 
@@ -53,6 +55,52 @@ import Testing
         #expect(found.union(held) == Set(1...40))
         let told = try #require(report.regions.first { $0.region == region })
         #expect(told.isAcknowledgedUnknown)
+        await deployment.controller.close()
+    }
+
+    /// Copies the data file of a store that has had a journal and was closed, and opens the store again.
+    private func closedDataFile(_ deployment: Deployment) async throws -> (Data, RegionFailoverController) {
+        try await append(1...5, to: deployment)
+        await deployment.controller.close()
+        let data = try Data(contentsOf: URL(fileURLWithPath: deployment.path + "/data.mdb"))
+        return (data, try await RegionFailoverController.open(at: deployment.path, options: Self.options))
+    }
+
+    @Test(
+        "a journal that an intact data file does not name is used only if it is of that store",
+        arguments: [true, false]
+    )
+    func unnamedJournal(isOwn: Bool) async throws {
+        let (deployment, other) = (try await deployment(), try await deployment())
+        let (ownData, controller) = try await closedDataFile(deployment)
+        let (otherData, otherController) = try await closedDataFile(other)
+        for sequence: UInt64 in 6...20 {
+            try await controller.append([write(sequence, "k", value(sequence))], to: region)
+        }
+        let copy = try crashedCopy(deployment)
+        try (isOwn ? ownData : otherData).write(to: URL(fileURLWithPath: copy + "/data.mdb"))
+        let report = try StoreRecover.run(copy, to: copy + "-new", now: Timestamp(milliseconds: 5_000_000))
+        // The commit that created the journal has write 6, and is in neither file.
+        #expect(try sequences(copy + "-new") == Array(1...5) + (isOwn ? Array(7...20) : []))
+        #expect(!report.isComplete && (report.journalRecords > 0) == isOwn)
+        #expect(report.journalLosses.contains { $0.contains("were not used") } == !isOwn)
+        await controller.close()
+        await otherController.close()
+    }
+
+    @Test("a damaged block is taken from the journal, even if its record has been checkpointed")
+    func checkpointedRecord() async throws {
+        let deployment = try await deployment()
+        try await append(1...10, to: deployment)
+        try await deployment.controller.store.syncCommits()
+        let copy = try crashedCopy(deployment)
+        let file = URL(fileURLWithPath: copy + "/data.mdb")
+        var bytes = try Data(contentsOf: file)
+        bytes[try #require(bytes.range(of: Data(value(7).utf8))).lowerBound] ^= 1
+        try bytes.write(to: file)
+        let report = try StoreRecover.run(copy, to: copy + "-new", now: Timestamp(milliseconds: 5_000_000))
+        #expect(report.damagedPairs == 1)
+        #expect(try sequences(copy + "-new") == Array(1...10))
         await deployment.controller.close()
     }
 

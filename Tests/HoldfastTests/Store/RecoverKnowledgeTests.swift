@@ -71,6 +71,7 @@ import Testing
         )
         let nobody = try recover(deployment, "-nobody", StoreRecover.Overrides(queues: owners.mapValues { _ in nil }))
         #expect(nobody.regions.allSatisfy { $0.recovered == 0 }, "\(nobody)")
+        #expect(nobody.unusedQueues.map(\.writes).sorted() == [3, 5] && named.unusedQueues.isEmpty)
         let wrong = StoreRecover.Overrides(queues: owners.mapValues { _ in "mars" })
         #expect(throws: HoldfastError.self) { try recover(deployment, "-wrong", wrong) }
         #expect(!FileManager.default.fileExists(atPath: deployment.path + "-wrong"))

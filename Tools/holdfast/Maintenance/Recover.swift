@@ -8,7 +8,7 @@ struct Recover: ParsableCommand, Interruptible {
         commandName: "recover",
         abstract: "Create a new store from the readable data of a damaged one.",
         discussion: """
-            This scans the data file page by page, copies all rows and blocks with a valid checksum to a new store \
+            This scans the data file and the journal, copies all rows and blocks with a valid checksum to a new store \
             with a new identity, and verifies that store. It works even if the damaged store can no longer be opened. \
             The damaged store is not changed, and no process may have it open. If it is a backup, so is the result.
 
@@ -85,6 +85,10 @@ struct Recover: ParsableCommand, Interruptible {
         try printLine("\(verdict): \(to) is a new \(kind), synced and verified, with the identity \(report.store)")
         let damaged = report.damagedPairs > 0 ? "; \(report.damagedPairs) rows in them are damaged" : ""
         try printLine("\(report.leaves) leaf pages were read\(damaged)")
+        try printLine(
+            if: report.journalRecords > 0,
+            "\(counted(UInt64(report.journalRecords), "record")) of the journal had newer changes than the data file"
+        )
         for loss in report.journalLosses { try printLine("In the journal, \(loss).") }
         try printLine(
             if: !report.journalLosses.isEmpty,
@@ -129,6 +133,7 @@ struct Recover: ParsableCommand, Interruptible {
                     + "directory, with --queue \(region.region.rawValue.dropFirst("queue-".count))=REGION."
             )
         }
+        for queue in report.unusedQueues { try printLine(queue.text(among: report.regions.map(\.region))) }
         let hasLost = report.regions.contains { !$0.lost.isEmpty || $0.unaccounted > 0 }
         try printLine(
             if: hasLost,
@@ -177,6 +182,19 @@ extension StoreRecover.Region {
     }
 }
 
+extension StoreRecover.UnusedQueue {
+    /// Says why the queue was left out of a store with `regions`, and how to get it if that was wrong.
+    fileprivate func text(among regions: [RegionID]) -> String {
+        let found = "Queue \(number) was left out, with up to \(counted(writes, "write"))"
+        guard let region else { return found + ", as --queue has requested." }
+        guard !regions.contains(region) else { return found + ", because '\(region)' has a newer queue." }
+        return found + ", because the recovered deployment has no region '\(region)'. Unless that region was removed, "
+            + "recover again into another directory, with --queue \(number)=\(region)."
+    }
+
+    fileprivate var json: JSON { .object([("queue", number.json), ("region", region.json), ("writes", writes.json)]) }
+}
+
 extension StoreRecover.Report {
     fileprivate func json(_ path: String) -> JSON {
         .object([
@@ -186,7 +204,8 @@ extension StoreRecover.Report {
             ("controllerNew", isControllerNew.json), ("epoch", epoch.json), ("historyCut", isHistoryCut.json),
             ("different", isDifferent.json), ("leaves", leaves.json), ("damagedPairs", damagedPairs.json),
             ("regions", regions.map { JSON.object($0.fields.members) }.json), ("backedUpMs", backedUp.json),
-            ("mayBeBackup", mayBeBackup.json),
+            ("mayBeBackup", mayBeBackup.json), ("journalRecords", journalRecords.json),
+            ("unusedQueues", unusedQueues.map(\.json).json),
         ])
     }
 }

@@ -1,8 +1,8 @@
 internal import HoldfastJournal
-package import ReplayFormat
+internal import ReplayFormat
 
 /// Replays the journal records that have not been checkpointed to the data file.
-package enum JournalRecords {
+enum JournalRecords {
     /// Replays the journal into a new memtable, and returns it with the number of the last record.
     ///
     /// `note` is the data file's record of its journal. `besideWriter` says whether another process may be writing the
@@ -63,37 +63,6 @@ package enum JournalRecords {
         case .damaged(let damage): throw .unreadableJournal(damage, in: directory)
         case .gone(let number): throw .unreadableJournal("record \(number) is missing", in: directory)
         }
-    }
-
-    /// Reads the changes of all undamaged records, for the recovery of a store.
-    ///
-    /// `note`: The data file's record of its journal's ID and last checkpointed record; nil if that row is lost.
-    /// `commit`: The number of the data file's last commit, which determines the records to read if `note` is nil.
-    ///
-    /// - Returns: The changes, in order, and a description of each part that could not be read.
-    package static func salvage(
-        _ note: JournalMetadata?,
-        after commit: UInt64?,
-        in directory: String
-    ) -> (changes: [RowChange], losses: [String]) {
-        if let note, note.id == nil { return ([], []) }
-        let remains = Journal.salvage(
-            in: directory,
-            id: note?.id.map { JournalID(high: $0.high, low: $0.low) },
-            after: note?.record
-        ) { mark in
-            commit.map { Int32(bitPattern: mark &- StoreJournal.commitTag($0)) >= 0 } ?? true
-        }
-        guard let remains else { return ([], []) }
-        var (changes, losses) = ([RowChange](), remains.losses.map(\.description))
-        for record in remains.records {
-            do throws(FormatError) {
-                _ = try RowChange.read(record.content.span) { changes.append($0) }
-            } catch {
-                losses.append("record \(record.number): \(error.description)")
-            }
-        }
-        return (changes, losses)
     }
 }
 

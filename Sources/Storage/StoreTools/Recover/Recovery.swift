@@ -94,8 +94,8 @@ struct Recovery {
 
     /// Adds the regions that salvaged queues need and the configuration lacks.
     ///
-    /// These are a placeholder for each queue whose region is unknown, and any region that a lost record of the journal
-    /// had added. They are in no failover tier, so they are never promoted.
+    /// These are a placeholder for each queue whose region is unknown, any region that a lost record of the journal had
+    /// added, and any whose queue the operator has asked for. They are in no failover tier, so they are never promoted.
     private func withMissingRegions(_ snapshot: FailoverMachine.Snapshot) throws(HoldfastError)
         -> FailoverMachine.Snapshot
     {
@@ -104,7 +104,8 @@ struct Recovery {
         let placed = Set(try queueNumbers(of: known).values)
         let placeholders = unnamed.filter { !placed.contains($0.number) }.map(\.region)
         let added = rows.regions.filter { rows.journalQueues.contains($0.value.number) }.keys
-        let new = Set(placeholders + added).subtracting(known).sorted()
+        let requested = knowledge.queues.compactMap { rows.names[$0.key] == $0.value ? $0.value : nil }
+        let new = Set(placeholders + added + requested).subtracting(known).sorted()
         guard !new.isEmpty else { return snapshot }
         guard known.count + new.count <= FailoverConfiguration.regionsMax else {
             throw .damaged(
@@ -194,6 +195,17 @@ struct Recovery {
         for (key, fields) in rows.kept.rows { try loader.put(fields, key: key, in: .superblock) }
         _ = try loader.finish(destination, acknowledgedMeanwhile: [], backedUp: superblock.backedUp)
         return results
+    }
+
+    /// The queues with salvaged writes that ``write(_:to:as:)`` leaves out.
+    func unusedQueues(_ snapshot: FailoverMachine.Snapshot) throws(HoldfastError) -> [StoreRecover.UnusedQueue] {
+        let used = try queueNumbers(of: snapshot.configuration.regions).values
+        return rows.queuesWithWrites.subtracting(used).sorted().map { number in
+            let entries = (rows.blocks[number] ?? []).map { $0.header.firstPosition...$0.header.lastPosition }
+            let letters = rows.dead[number]?.sorted().map { $0.position...$0.position } ?? []
+            let writes = PositionSet((entries + letters).filter(\.arePositions)).count
+            return StoreRecover.UnusedQueue(number: number, region: rows.names[number], writes: writes)
+        }
     }
 
     /// Returns the queue number of each region, from the salvaged rows or the operator's overrides.

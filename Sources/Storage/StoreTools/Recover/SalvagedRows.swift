@@ -242,6 +242,39 @@ struct SalvagedRows {
         return Array((1..<next).suffix(StoreLimits.databasesMax))
     }
 
+    /// The identity of the store, from its superblock or else from a block.
+    var store: StoreID? {
+        guard let fields = superblock[.store] else { return blocks.values.joined().first?.header.store }
+        var reader = ByteReader(fields.span)
+        return try? StoreID(high: reader.number(UInt64.self, "store"), low: reader.number(UInt64.self, "store"))
+    }
+
+    /// Adds the blocks of checkpointed journal records, which can replace blocks that the data file has lost.
+    ///
+    /// They can also contain entries that were removed since, which only the table `lost` tells.
+    mutating func addCheckpointedBlocks(_ changes: [RowChange]) {
+        for change in changes where !change.value.isEmpty {
+            if case .queue = change.table { apply(change) }
+        }
+    }
+
+    /// Adds all pairs of checkpointed journal records, as further versions among those from pages of any commit.
+    mutating func addCheckpointedPairs(_ changes: [RowChange]) {
+        var controllerRows: [[UInt8]: [UInt8]] = [:]
+        for change in changes {
+            switch change.table {
+            case .dead: apply(change)
+            case _ where change.value.isEmpty: break
+            case .queue, .seen: apply(change)
+            case .controller:
+                controllerRows[change.key] = try? Row.open(change.value.span, key: change.key, in: .controller)
+            default: _ = addRow(SalvagedPair(key: change.key, value: change.value))
+            }
+        }
+        let isNewer = controllerRows.number(.events) ?? 0 > controller.number(.events) ?? 0
+        controller.merge(controllerRows) { found, journalled in isNewer ? journalled : found }
+    }
+
     /// Applies a change from the write-ahead journal; call ``finish(_:)`` first.
     mutating func apply(_ change: RowChange) {
         let key = change.key
@@ -284,12 +317,15 @@ struct SalvagedRows {
             }
         case (.delete, .history): if let number = try? Key.number(from: key.span) { history[number] = nil }
         case (.delete, .controller): controller[key] = nil
-        case (.clear, .queue(let queue)): blocks[queue] = nil
-        case (.clear, .dead(let queue)): dead[queue] = nil
-        case (.clear, .seen(let queue)): seen[queue] = nil
-        // A deleted block is kept: it may have the only copy of entries that a lost record had moved to another block,
-        // and the region's row and the table `lost` say which entries have left. A deleted range of identities is
-        // harmless because ranges are merged anyway, and other tables never lose rows.
+        // Only the removal of a region clears these tables, and its queue's number is never used again.
+        case (.clear, .dead(let queue)), (.clear, .seen(let queue)):
+            blocks[queue] = nil
+            dead[queue] = nil
+            seen[queue] = nil
+        // Deleted blocks are kept, even if their table was cleared: the region's row and the table `lost` say which
+        // entries have left. Such a block may have the only copy of entries that a lost record had moved to another
+        // block, or be newer than this record, if the checkpoint is unknown. A deleted range of identities is harmless
+        // because ranges are merged anyway, and other tables never lose rows.
         default: break
         }
     }

@@ -14,7 +14,8 @@ package import ReplayStore
 /// 3. If a tree is damaged but the free list is intact, read every page that is not free.
 /// 4. Read every leaf page in the file, which can mix rows from different commits.
 ///
-/// Each row and block is verified by its own checksum. The readable records of the journal are then applied on top.
+/// Each row and block is verified by its own checksum. The journal's newer records are then applied on top, and its
+/// checkpointed ones stand in for pairs that the data file has lost.
 package enum StoreRecover {
     /// The result for one region's queue.
     package struct Region: Sendable, Hashable {
@@ -34,6 +35,15 @@ package enum StoreRecover {
         package var forgotten: UInt64 = 0
         /// Whether the queue's region is unknown; the new store then has a new region, named after the queue's number.
         package var isNameUnknown = false
+    }
+
+    /// A queue that was left out, because its region has been removed, or the evidence of that region is lost.
+    package struct UnusedQueue: Sendable, Hashable {
+        package var number: UInt32
+        /// The region to which it belonged, if that is known.
+        package var region: RegionID?
+        /// The number of entries and dead letters that were found, including entries that have been acknowledged.
+        package var writes: UInt64
     }
 
     /// Values that the operator supplies in place of unreadable rows.
@@ -60,8 +70,12 @@ package enum StoreRecover {
         package var damagedPairs = 0
         /// The number of key-value pairs of the newest commit that were on unreadable pages.
         package var missingPairs: UInt64 = 0
-        /// A description of each part of the journal that could not be read.
+        /// The number of journal records that were newer than the data file, and were applied.
+        package var journalRecords = 0
+        /// A description of each part of the journal that is missing, or could not be read or used.
         package var journalLosses: [String] = []
+        /// The queues whose writes were found, but that belong to no region of the new store.
+        package var unusedQueues: [UnusedQueue] = []
         /// Whether every page of the newest commit could be read, so only the entries in ``Region/lost`` are missing.
         package var isTreeWhole = false
         /// Whether the pages of the newest commit could not be identified, so limits, pauses and other settings can be
@@ -119,13 +133,9 @@ package enum StoreRecover {
         {
             throw HoldfastError.tooNew(version, features).at(path)
         }
-        let meta = source.meta ?? (try? file.newestMeta())
-        let journal = JournalRecords.salvage(
-            rows.superblock[.journal].flatMap { try? JournalMetadata(decoding: $0.span) },
-            after: meta?.transaction,
-            in: path
-        )
-        for change in journal.changes { rows.apply(change) }
+        // If more pairs were found than the tables should hold, some pages are from older commits.
+        if let held = source.pairs, salvage.pairs > held { source.isTrusted = false }
+        let journal = addJournal(in: path, of: file, source, to: &rows)
         if !source.isWhole { try rows.takeOverflowValues(in: source.leaves, of: file) }
         // Some queues have no known region, so search every page for older rows that map queue numbers to regions.
         if rows.hasUnnamedQueues {
@@ -136,19 +146,18 @@ package enum StoreRecover {
         rows.forgetRemovedQueues()
         // If journal records were lost, any row may be out of date.
         if !journal.losses.isEmpty { source.isTrusted = false }
-        // If more pairs were found than the tables should hold, some pages are from older commits.
-        if let held = source.pairs, salvage.pairs > held { source.isTrusted = false }
         if rows.areRowsStale { source.isTrusted = false }
         var report = Report(store: .random(), isTreeWhole: source.isWhole, isMixed: !source.isTrusted)
         report.leaves = salvage.leaves
+        report.journalRecords = journal.records
         report.journalLosses = journal.losses
         report.damagedPairs = rows.damaged
         if let held = source.pairs, salvage.pairs < held { report.missingPairs = held - salvage.pairs }
         if !source.isTrusted || report.damagedPairs > 0 || report.missingPairs > 0 { rows.distrustSuperblock() }
         guard !rows.regions.isEmpty || !rows.queuesWithWrites.isEmpty else {
             throw HoldfastError.damaged(
-                "The data file has no readable row or block of a store, so nothing can be recovered. Restore a backup, "
-                    + "if one exists."
+                "The data file has no readable row or block of a store, and no journal has any, so nothing can be "
+                    + "recovered. Restore a backup, if one exists."
             ).at(path)
         }
         let recovery = Recovery(file, rows, knowledge, isTrusted: source.isTrusted, now: now)
@@ -158,6 +167,7 @@ package enum StoreRecover {
         report.isHistoryCut = recovery.isHistoryCut
         report.regions = try recovery.write(machine.snapshot, to: destination, as: report.store)
         FaultPoint.reach(.recover)
+        report.unusedQueues = try recovery.unusedQueues(machine.snapshot)
         report.backedUp = rows.newSuperblock(store: report.store, now: now).backedUp
         report.mayBeBackup = report.backedUp == nil && rows.superblock[.format] == nil
         // Rows that this version does not recognise or copy are not counted as missing. Comparing the digests detects
@@ -172,6 +182,32 @@ package enum StoreRecover {
 }
 
 extension StoreRecover {
+    /// Reads the journal in the directory `path`, and adds its changes to the rows that were salvaged from `source`.
+    private static func addJournal(
+        in path: String,
+        of file: PageFile,
+        _ source: Source,
+        to rows: inout SalvagedRows
+    ) -> SalvagedJournal {
+        let row = rows.superblock[.journal].flatMap { try? JournalMetadata(decoding: $0.span) }
+        let isOneCommit = source.isTrusted && !rows.areRowsStale
+        let isUndamaged = isOneCommit && source.isWhole && rows.damaged == 0
+        let evidence = SalvagedJournal.Evidence(
+            row: row,
+            isRowCurrent: row == nil ? isUndamaged : isOneCommit,
+            commit: (source.meta ?? (try? file.newestMeta()))?.transaction,
+            store: rows.store
+        )
+        let journal = SalvagedJournal(in: path, evidence)
+        if !isOneCommit {
+            rows.addCheckpointedPairs(journal.checkpointedChanges)
+        } else if !isUndamaged, source.lostRows == UInt64(rows.lost.values.joined().count { _ in true }) {
+            rows.addCheckpointedBlocks(journal.checkpointedChanges)
+        }
+        for change in journal.changes { rows.apply(change) }
+        return journal
+    }
+
     /// The digest of the damaged store; nil if its rows cannot be read.
     private static func digest(_ file: PageFile, _ meta: Meta) -> StoreDigest? {
         guard let snapshot = try? PageSnapshot(file, meta),
@@ -194,6 +230,8 @@ private struct Source {
     var isRebuilt = false
     /// The number of pairs in the commit's tables, if known.
     var pairs: UInt64?
+    /// The number of rows in the commit's table `lost`, if known.
+    var lostRows: UInt64?
 }
 
 extension Source {
@@ -202,12 +240,18 @@ extension Source {
         if let walk, walk.isSound {
             self.init(leaves: walk.leaves.map(\.page), meta: walk.meta, isWhole: true, isTrusted: true)
             pairs = walk.entries
+            lostRows = walk.entriesByTable[Table.lost.name]
         } else if let walk = try file.rebuiltWalk() {
             self.init(leaves: walk.leaves.map(\.page), meta: walk.meta, isWhole: true, isTrusted: true, isRebuilt: true)
         } else if let walk, walk.isFreeListWhole, !walk.findings.contains(where: { $0.code == "torn" }) {
             // Every page that is not free belongs to this commit, even if the damaged tree no longer reaches it.
             let used = (2..<walk.free.end).filter { !walk.free.contains($0) && !walk.listed.contains($0) }
-            self.init(leaves: used, isTrusted: true, pairs: walk.entries)
+            self.init(
+                leaves: used,
+                isTrusted: true,
+                pairs: walk.entries,
+                lostRows: walk.entriesByTable[Table.lost.name]
+            )
         } else {
             try self.init(all: file)
         }
