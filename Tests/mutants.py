@@ -1675,9 +1675,23 @@ MUTANTS = [
     (
         "compaction: the last reference closes the old file",
         STORE + "Compaction/DataFileSwap.swift",
-        "async { old.close() }",
-        "async { if !ON { old.close() } }",
+        "for old in oldFiles {",
+        "for old in oldFiles where !ON {",
         "CompactionTests/oldFile",
+    ),
+    (
+        "compaction: the journal is absent until the next write",
+        STORE + "Compaction/DataFileSwap.swift",
+        "if atOnce,",
+        "if !ON, atOnce,",
+        "CompactionTests/listedFiles",
+    ),
+    (
+        "compaction: the writer truncates the reserve",
+        STORE + "Files/SpaceAllocator.swift",
+        "guard reserve > targetReserveBytes(used: used),",
+        "guard !ON, reserve > targetReserveBytes(used: used),",
+        "CompactionTests/reserve",
     ),
     (
         "compaction: the file is replaced during a read",

@@ -3,6 +3,7 @@
 import contextlib
 import datetime
 import http.client
+import itertools
 import json
 import os
 import re
@@ -171,20 +172,47 @@ class UnattendedTest(ProgramTest):
         until(lambda: os.path.exists("local/control.sock") and os.stat("local/control.sock").st_mode & 0o070)
         self.assertEqual(acl("local/control.sock"), acl("local/data.mdb"))
 
-    def test_a_node_does_not_compact_a_data_file_whose_owner_it_cannot_keep(self) -> None:
+    def test_a_node_compacts_a_data_file_unless_that_would_change_who_has_access(self) -> None:
         if os.getuid() != 0:
             self.skipTest("Only root can give files to somebody else.")
         self.enterContext(contextlib.chdir(self.directory))
         wrapper = ["env", "HOLDFAST_COMPACTION=10:eager", "setpriv", "--bounding-set=-chown", "--inh-caps=-chown"]
-        for name, owner in ("user", (1, 0)), ("group", (0, 1)):
+        for name, owner, permissions, is_compacted in [
+            ("user", (1, 0), "u::rw,g::-,o::-", False),
+            ("group", (0, 1), "u::rw,g::r,o::-", False),
+            ("excluded-group", (0, 1), "u::rw,g::-,o::r", False),
+            ("private", (0, 1), "u::rw,g::-,o::-", True),
+            ("public", (0, 1), "u::rw,g::r,o::r", True),
+            ("named-user", (0, 1), "u::rw,u:2:r,g::-,o::-", True),
+        ]:
+            data = f"{name}/data.mdb"
             tool("init", name, "--local", "us", "--regions", "us,eu").check_returncode()
-            os.chown(f"{name}/data.mdb", *owner)
+            os.chown(data, *owner)
+            subprocess.run(["setfacl", "--set", permissions, data], check=True)
+            before = acl(data)
             node = self.local(name=name, wrapper=wrapper)
             until(lambda node=node: "compact" in node.log)
-            status = os.stat(f"{name}/data.mdb")
-            self.assertEqual((status.st_uid, status.st_gid), owner)
-            self.assertIn("the same owner and group", node.log)
+            self.assertEqual("the same owner and group" not in node.log, is_compacted, name)
+            self.assertEqual((os.stat(data).st_uid, os.stat(data).st_gid), (0, 0) if is_compacted else owner, name)
+            self.assertEqual(acl(data), before, name)
             node.post("/append?region=eu", writes([1]))
+            if not is_compacted:
+                self.assertIn("chown -R 0:0", node.log)
+                os.chown(data, 0, 0)
+                until(lambda node=node: "was compacted" in node.log)
+            node.stop()
+
+    def test_doctor_opens_no_file_in_a_way_that_the_store_takes_for_a_copy(self) -> None:
+        self.enterContext(contextlib.chdir(self.directory))
+        tool("init", "s", "--local", "us", "--regions", "us,eu").check_returncode()
+        doctor = [PROGRAMS / "holdfast", "doctor", "s"]
+        subprocess.run(["strace", "-f", "-o", "trace", "-e", "trace=openat", *doctor], capture_output=True, check=True)
+        with open("trace") as trace:
+            calls = [line for line in trace if "openat(" in line]
+        before_data = [before for before, call in itertools.pairwise(calls) if '/data.mdb"' in call]
+        # Holdfast's readers announce themselves by opening the directory first.
+        self.assertTrue(before_data)
+        self.assertEqual([call for call in before_data if "O_DIRECTORY" not in call], [])
 
     def test_a_container_keeps_an_inherited_acl_that_names_a_user_outside_it(self) -> None:
         self.enterContext(contextlib.chdir(self.directory))

@@ -51,11 +51,14 @@ import Testing
         #expect(lines.first?.contains(#""acknowledged":1"#) == true)
     }
 
-    @Test("doctor warns about copy-on-write until its advice has been followed") func advice() throws {
+    @Test("doctor warns about copy-on-write until its advice has been followed", arguments: ["-c", "+c", "+m"])
+    func advice(compression: String) throws {
         let lines = try run(
             #"""
             advice() { holdfast doctor 'old store' --format jsonl | sed -n 's/.*then run: \(chattr.*\)"}/\1/p'; }
-            cp -r --reflink=never store 'old store'
+            mkdir 'old store'
+            chattr \#(compression) 'old store'
+            cp --reflink=never store/* 'old store'
             commands=$(advice)
             test -n "$commands"
             sh -c "$commands" >&2

@@ -245,8 +245,11 @@ package struct FileIdentity: Sendable, Hashable {
         return Int64(time.tv_sec) * 1_000_000_000 + Int64(time.tv_nsec)
     }
 
-    /// The file's group.
-    func group() throws(SystemError) -> UInt32 { try status().st_gid }
+    /// The file's user and group.
+    func owner() throws(SystemError) -> (user: UInt32, group: UInt32) {
+        let status = try status()
+        return (status.st_uid, status.st_gid)
+    }
 
     /// The permission bits, such as `0o600`.
     package func permissions() throws(SystemError) -> UInt32 {

@@ -32,6 +32,25 @@ struct FileOwner {
         return count > 0 ? Array(bytes[..<count]) : nil
     }
 
+    /// Whether the members of the group have other permissions than everyone else.
+    private var isGroupDistinct: Bool {
+        guard let mode else { return true }
+        var groupBits = mode >> 3 & 0o7
+        if let acl {
+            // A header of 4 bytes precedes entries of 8, which begin with a tag and the permissions of 2 bytes each,
+            // little-endian. The tag 4 is that of the owning group.
+            let entries = stride(from: 4, through: acl.count - 8, by: 8).map { (tag: acl[$0], bits: acl[$0 + 2]) }
+            groupBits &= entries.first { $0.tag == 4 }.map { UInt32($0.bits) } ?? 0o7
+        }
+        return groupBits != mode & 0o7
+    }
+
+    /// Whether `file` has this user, and also this group unless the group makes no difference.
+    fileprivate func owns(_ file: File) throws(SystemError) -> Bool {
+        let owner = try file.owner()
+        return owner.user == user && (owner.group == group || !isGroupDistinct)
+    }
+
     /// Whether a file that this process creates gets this owner and these permissions anyway, without `fchown`.
     var isOwn: Bool { user == geteuid() && group == getegid() && (mode == nil || mode == 0o600) }
 
@@ -41,7 +60,7 @@ struct FileOwner {
         if fchown(file.descriptor, user, group) != 0 { _ = fchown(file.descriptor, uid_t.max, group) }
         guard let mode else { return }
         // Without the data file's group and ACL, the group bits would grant access to the wrong users.
-        var keepsGroupBits = try file.group() == group
+        var keepsGroupBits = try file.owner().group == group || !isGroupDistinct
         if keepsGroupBits, let acl {
             // A container cannot set an ACL that names users outside it, but the file may have inherited one.
             _ = unsafe fsetxattr(file.descriptor, Self.aclAttribute, acl, acl.count, 0)
@@ -73,15 +92,6 @@ struct FileOwner {
     }
 }
 
-extension FileSystem {
-    /// Whether two files belong to the same user and the same group.
-    package static func haveSameOwner(_ path: String, _ otherPath: String) throws(SystemError) -> Bool {
-        let file = try status(of: path)
-        let other = try status(of: otherPath)
-        return file.st_uid == other.st_uid && file.st_gid == other.st_gid
-    }
-}
-
 extension File {
     /// Opens a file of a store, and creates it if it does not exist.
     ///
@@ -105,7 +115,13 @@ extension File {
     }
 
     /// Gives this file the owner, the group and the permissions of the file `data`, as far as the system allows it.
-    package func copyOwner(of data: String) throws(SystemError) { try FileOwner(ofFilesBeside: data).apply(to: self) }
+    ///
+    /// - Returns: Whether the same users have access to both files now.
+    @discardableResult package func copyOwner(of data: String) throws(SystemError) -> Bool {
+        let owner = try FileOwner(ofFilesBeside: data)
+        try owner.apply(to: self)
+        return try owner.owns(self)
+    }
 
     /// Creates a file as ``open(_:_:beside:)`` does.
     ///

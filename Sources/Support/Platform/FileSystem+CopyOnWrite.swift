@@ -39,9 +39,9 @@ extension FileSystem {
     ///
     /// Do not pass the lock file of an LMDB environment of this process: closing the file would release LMDB's locks.
     package static func hasBtrfsCopyOnWrite(_ path: String) -> Bool {
-        guard CopyOnWriteKind(at: path) == .btrfs, let file = try? File(path, O_RDONLY | O_NONBLOCK) else {
-            return false
-        }
+        guard CopyOnWriteKind(at: path) == .btrfs,
+            let file = try? isDirectory(path) ? File(path, O_RDONLY) : .openAnnounced(path)
+        else { return false }
         defer { withExtendedLifetime(file) {} }
         return holdfast_attributes(file.descriptor) & CInt(holdfast_no_copy_on_write) == 0
     }

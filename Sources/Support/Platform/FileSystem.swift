@@ -71,6 +71,9 @@ package enum FileSystem {
     /// Whether anything is at `path`, including a dangling symbolic link.
     package static func exists(_ path: String) -> Bool { entry(path) != nil }
 
+    /// Whether this process may read `path`; the file is not opened, so a store does not take the check for a copy.
+    package static func isReadable(_ path: String) -> Bool { unsafe faccessat(AT_FDCWD, path, R_OK, AT_EACCESS) == 0 }
+
     private static func entryType(_ path: String) -> mode_t? { entry(path).map { $0.st_mode & S_IFMT } }
 
     /// The status of the entry at `path`, without following a link; nil if there is none.

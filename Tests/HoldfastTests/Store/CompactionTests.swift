@@ -75,6 +75,40 @@ import Testing
         withExtendedLifetime(old) { #expect(linkTarget() != path + " (deleted)") }
     }
 
+    @Test("a copy of the files that were listed after it is complete, despite a write in between")
+    func listedFiles() async throws {
+        let deployment = try await drained()
+        try await compact(deployment)
+        let names = try FileSystem.names(in: deployment.path)
+        for sequence: UInt64 in 84...85 {
+            try await deployment.controller.append([Noise.write(sequence, 9)], to: Self.region)
+        }
+        let copy = deployment.directory.appending("copy")
+        try copyCrashed(deployment.path, to: copy)
+        for name in try FileSystem.names(in: copy) where !names.contains(name) {
+            try FileSystem.remove("\(copy)/\(name)")
+        }
+        #expect(try StoreReader.open(copy).entries(of: Self.region).map(\.position) == Array(81...85))
+    }
+
+    @Test("the reserve of a large file is replaced, because truncating it could make calls wait") func reserve()
+        async throws
+    {
+        var options = Deployment.options
+        options.acknowledgeReserveBytes = 64 << 10
+        let deployment = try await Deployment(options: options)
+        let path = deployment.path + "/" + DataFile.reserveName
+        for sequence: UInt64 in 1...20 {
+            try await deployment.controller.append([Noise.write(sequence, Noise.countMax)], to: Self.region)
+        }
+        try await deployment.controller.acknowledge(Self.region, through: 20)
+        let old = try File(path, O_RDONLY)
+        let size = try old.size()
+        try #require(size > 64 << 10)
+        try await compact(deployment)
+        #expect(try old.size() == size && FileSystem.size(of: path) == 64 << 10)
+    }
+
     @Test("a user whom an ACL lets read the data file can read the new one", .integration(needs: "setfacl"))
     func accessControlList() async throws {
         let deployment = try await drained()

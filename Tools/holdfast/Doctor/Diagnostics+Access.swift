@@ -43,7 +43,7 @@ extension Diagnostics {
     mutating func checkPermissions() {
         guard let directory = StoreFile(FileSystem.realPath(store)) else { return }
         let files = [directory] + files
-        for file in files where (try? File(file.path, 0)) == nil {
+        for file in files where !FileSystem.isReadable(file.path) {
             let message = "'\(file.path)' cannot be opened."
             return addFinding(
                 .fail,

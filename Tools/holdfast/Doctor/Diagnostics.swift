@@ -157,14 +157,15 @@ struct Diagnostics {
         let lockFile = store + "/lock.mdb"
         guard [store + "/" + DataFile.name, lockFile].contains(where: FileSystem.hasBtrfsCopyOnWrite) else { return }
         let directory = shellQuoted(store)
+        // btrfs refuses `+C` until a setting for or against compression has been removed, in a call of its own.
         addFinding(
             .warn,
             check: "copy-on-write",
             message:
                 "btrfs needs new space for each write to this store, so a full disk can crash its process with SIGBUS.",
             action:
-                "Stop every process that uses the store, then run: chattr +C \(directory) && holdfast compact \(directory) "
-                + "--in-place --yes && rm -f \(shellQuoted(lockFile))"
+                "Stop every process that uses the store, then run: chattr -c -m \(directory) && chattr +C \(directory) "
+                + "&& holdfast compact \(directory) --in-place --yes && rm -f \(shellQuoted(lockFile))"
         )
     }
 

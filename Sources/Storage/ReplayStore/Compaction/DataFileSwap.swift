@@ -27,21 +27,7 @@ struct DataFileSwap {
     func run() throws(HoldfastError) -> Bool {
         let began = System.elapsedMilliseconds
         try store.checkUsable()
-        guard try !isReadElsewhere(), try hasRoomForCopy() else { return false }
-        core.journal.scheduleRemoval()
-        defer { core.journal.scheduleCreation() }
-        try transactor.forceCheckpoint()
-        // Retiring the journal takes two commits, and a full disk can leave the second one pending.
-        guard !core.hasUncheckpointedChanges else { return false }
-        let pages = try core.checkpointedRows.pageBytes()
-        let isReplaced = Result { () throws(HoldfastError) in try copyAndSwap(liveBytes: Int64(pages.live)) }
-        if case .failure(let error) = isReplaced, error.code == .poisoned { throw error }
-        try? FileSystem.remove(copyPath)
-        core.space.replenish()
-        guard try isReplaced.get() else { return false }
-        core.copyWatch.restart()
-        store.groupCommit.spaceRefusal.withLock { $0 = nil }
-        store.groupCommit.hasRunOutOfSpace.withLock { $0 = false }
+        guard try !isReadElsewhere(), try hasRoomForCopy(), let pages = try swapWithoutJournal() else { return false }
         store.options.logger.info(
             "The store was compacted",
             metadata: [
@@ -50,6 +36,40 @@ struct DataFileSwap {
             ]
         )
         return true
+    }
+
+    /// Retires the journal for the time of the swap, and returns the old file's page sizes; nil if it was postponed.
+    private func swapWithoutJournal() throws(HoldfastError) -> (live: UInt64, free: UInt64)? {
+        let hadJournal = core.journal.id != nil
+        // Freeing large files is slow, and delays the syncs of other files, so it begins when the writer has finished.
+        // The call of `close()` is explicit, because in an optimised build this thread can hold the last reference.
+        var oldFiles: [File] = []
+        defer { store.readQueue.async { [oldFiles] in for old in oldFiles { old.close() } } }
+        core.journal.scheduleRemoval()
+        defer { restoreJournal(atOnce: hadJournal) }
+        try transactor.forceCheckpoint()
+        // Retiring the journal takes two commits, and a full disk can leave the second one pending.
+        guard !core.hasUncheckpointedChanges else { return nil }
+        let pages = try core.checkpointedRows.pageBytes()
+        let swapped = Result { () throws(HoldfastError) in try copyAndSwap(liveBytes: Int64(pages.live)) }
+        if case .failure(let error) = swapped, error.code == .poisoned { throw error }
+        try? FileSystem.remove(copyPath)
+        if case .success(let old?) = swapped { oldFiles = retire(old) }
+        core.space.replenish()
+        guard try swapped.get() != nil else { return nil }
+        core.copyWatch.restart()
+        store.groupCommit.spaceRefusal.withLock { $0 = nil }
+        store.groupCommit.hasRunOutOfSpace.withLock { $0 = false }
+        return pages
+    }
+
+    /// Lets the next checkpoint create a journal, and writes that checkpoint if `atOnce` is true.
+    ///
+    /// A program that lists the directory of an idle store, and then copies the files, would otherwise miss the journal
+    /// that the next write creates. After a failure, a later checkpoint tries again.
+    private func restoreJournal(atOnce: Bool) {
+        core.journal.scheduleCreation()
+        if atOnce, core.journal.id == nil, (try? store.checkUsable()) != nil { try? transactor.forceCheckpoint() }
     }
 
     private func isReadElsewhere() throws(HoldfastError) -> Bool {
@@ -70,7 +90,8 @@ struct DataFileSwap {
         )
     }
 
-    private func copyAndSwap(liveBytes: Int64) throws(HoldfastError) -> Bool {
+    /// Returns the old data file; nil if the compaction was postponed.
+    private func copyAndSwap(liveBytes: Int64) throws(HoldfastError) -> File? {
         let created = try system { () throws(SystemError) in
             try core.space.makeFileForCopy(copyPath, bytes: liveBytes + Self.marginBytes)
         }
@@ -78,8 +99,9 @@ struct DataFileSwap {
             throw HoldfastError(
                 code: .ioFailed,
                 message: "This process cannot give a copy of data.mdb the same owner and group, so the copy could lock "
-                    + "them out. The store is unchanged. Run the process, or 'holdfast compact', as that owner and "
-                    + "group, or as root."
+                    + "them out. The store is unchanged. If they need no access, run 'chown -R \(geteuid()):\(getegid())' "
+                    + "on the store's directory as root; the next attempt follows within six minutes. Otherwise run "
+                    + "the process as that owner and group."
             )
         }
         FaultPoint.reach(.swapAllocate)
@@ -99,7 +121,7 @@ struct DataFileSwap {
             }
             return true
         }
-        guard isReplaced else { return false }
+        guard isReplaced else { return nil }
         do throws(SystemError) {
             do throws(SystemError) {
                 try parent.sync()
@@ -113,8 +135,7 @@ struct DataFileSwap {
             throw store.groupCommit.poison(HoldfastError(error), store.options.logger)
         }
         FaultPoint.reach(.swapSync)
-        closeOldFile(core.space.switchDataFile(to: copy))
-        return true
+        return core.space.switchDataFile(to: copy)
     }
 
     /// Waits until the writer's own transaction is the only one; returns false if a read takes too long.
@@ -126,13 +147,15 @@ struct DataFileSwap {
         return false
     }
 
-    /// Closes the old file, which frees its space.
+    /// Returns the unlinked files that can be closed in the background: the old data file, and its reserve.
     ///
-    /// That is slow for a large file, so calls wait for it only if the next transaction may need the space. The call
-    /// of `close()` is explicit, because in an optimised build the writer thread can hold the last reference.
-    private func closeOldFile(_ old: File) {
+    /// If the next transaction may need the space, it closes the data file at once instead, and calls wait for that.
+    private func retire(_ old: File) -> [File] {
         let hasRoom = core.space.bytesForCopy > 2 * StoreLimits.fanOutBytesMax
-        guard hasRoom, !store.groupCommit.hasRunOutOfSpace.withLock({ $0 }) else { return old.close() }
-        store.readQueue.async { old.close() }
+        guard hasRoom, !store.groupCommit.hasRunOutOfSpace.withLock({ $0 }) else {
+            old.close()
+            return []
+        }
+        return [old, core.space.unlinkOversizedReserve()].compactMap(\.self)
     }
 }

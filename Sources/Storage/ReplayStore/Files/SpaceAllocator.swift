@@ -230,11 +230,11 @@ final class SpaceAllocator {
     ///
     /// On a full disk, the reserve is renamed to `path`, so that no other program can take its space before the copy.
     ///
-    /// - Returns: Nil if this process cannot give the file the data file's owner and group.
+    /// - Returns: Nil if this process cannot give the data file's users the same access to the file.
     func makeFileForCopy(_ path: String, bytes: Int64) throws(SystemError) -> File? {
         do throws(SystemError) {
             let copy = try File.make(path, O_RDWR, beside: files.path)
-            guard try FileSystem.haveSameOwner(path, files.path) else { return nil }
+            guard try copy.copyOwner(of: files.path) else { return nil }
             do throws(SystemError) {
                 try copy.allocate(from: 0, to: bytes, keepingSize: false)
             } catch {
@@ -245,8 +245,7 @@ final class SpaceAllocator {
             guard Self.outOfSpace.contains(error.number) else { throw error }
         }
         let reservePath = files.directory + DataFile.reserveName
-        try File.open(reservePath, O_RDWR, beside: files.path).copyOwner(of: files.path)
-        guard try FileSystem.haveSameOwner(reservePath, files.path) else { return nil }
+        guard try File.open(reservePath, O_RDWR, beside: files.path).copyOwner(of: files.path) else { return nil }
         try FileSystem.rename(reservePath, to: path)
         let lent = exchange(&reserve, with: 0)
         let copy = try File(regular: path, O_RDWR | O_NOFOLLOW)
@@ -259,6 +258,18 @@ final class SpaceAllocator {
     func switchDataFile(to copy: File) -> File {
         allocatedEnd = 0
         return exchange(&file, with: copy)
+    }
+
+    /// Unlinks the reserve if it is too large for the compacted data file, and returns it; closing it frees its space.
+    ///
+    /// Truncating it instead would make the writer wait for the file system to discard the blocks.
+    func unlinkOversizedReserve() -> File? {
+        let path = files.directory + DataFile.reserveName
+        guard reserve > targetReserveBytes(used: used), let old = try? File(regular: path, O_RDONLY | O_NOFOLLOW),
+            (try? FileSystem.remove(path)) != nil
+        else { return nil }
+        reserve = 0
+        return old
     }
 
     /// Restores the reserve after a compaction, and preallocates space for ordinary traffic, as far as the disk allows.

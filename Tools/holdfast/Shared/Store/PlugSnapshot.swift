@@ -53,7 +53,7 @@ struct PlugSnapshot: Sendable {
         guard !FileSystem.isDirectory(path), FileSystem.exists(path) else { return nil }
         let file: File
         do throws(SystemError) {
-            file = try File(regular: path, O_RDONLY)
+            file = try File.openAnnounced(path)
         } catch {
             guard error.number == EACCES else { return nil }
             throw error
