@@ -77,11 +77,15 @@ public final class ManualTime: TimeSource {
 
     /// Advances the clock to the earliest deadline among the ``sleepers``, which wakes that task.
     ///
+    /// If only polling loops sleep, it takes their earliest deadline, so repeated calls drive a controller's `run()`.
+    /// To wait for a call of your own beside such a loop, check ``sleepers`` first.
+    ///
     /// - Returns: The milliseconds that passed; nil if no task sleeps.
     @discardableResult
     public func advanceToNextSleeper() -> Int64? {
         let step = reading.withLock { reading -> Int64? in
-            reading.querySleepers().map(\.until).min().map { max(0, $0 - reading.elapsed) }
+            let until = reading.querySleepers().map(\.until).min() ?? reading.sleepers.values.map(\.until).min()
+            return until.map { max(0, $0 - reading.elapsed) }
         }
         guard let step else { return nil }
         advance(milliseconds: step)

@@ -24,6 +24,20 @@ import Testing
         try await polling
     }
 
+    @Test("advancing to the next sleeper drives a polling loop if nothing else sleeps") func drivesPolling()
+        async throws
+    {
+        let time = ManualTime()
+        for _ in 0..<100 {
+            let loop = PollingTime.$isPolling.withValue(true) {
+                Task.immediate { try await time.sleep(milliseconds: 500) }
+            }
+            #expect(time.advanceToNextSleeper() == 500)
+            loop.cancel()
+        }
+        #expect(time.advanceToNextSleeper() == nil)
+    }
+
     @Test("a switchover gives up, but no lease expires", arguments: [true, false])
     func switchover(isLagging: Bool) async throws {
         let deployment = try await Deployment()
