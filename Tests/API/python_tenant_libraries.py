@@ -14,10 +14,11 @@ from typing import Any
 
 import django
 import holdfast
+import psycopg
 import python_apps
 from django.db import connection, models, transaction
 from harness import ROOT, SEED
-from python_servers import postgres
+from python_servers import pgbouncer, postgres
 from test_python_receiver import LINKS, post, scripts
 
 LIBRARIES = ROOT / ".build/python-tenants"
@@ -66,7 +67,7 @@ def django_pgschemas(database: dict[str, Any], is_cached: bool) -> tuple[Any, An
     return Schema.create, lambda name: activate(Schema.create(name))
 
 
-def receive(configure: Callable[[], tuple[Any, Any]], uses_blocks: bool, batches: list[list[str]]) -> None:
+def receive(configure: Callable[[], tuple[Any, Any]], scope: Any, uses_blocks: bool, batches: list[list[str]]) -> None:
     """Runs in a process of its own, because Django can be configured only once."""
     block, activate = configure()
 
@@ -88,7 +89,7 @@ def receive(configure: Callable[[], tuple[Any, Any]], uses_blocks: bool, batches
             raise ValueError if failure == "422" else OSError
 
     position = 0
-    with contextlib.closing(holdfast.Receiver(holdfast.DjangoDatabase(), apply)) as app:
+    with contextlib.closing(holdfast.Receiver(holdfast.DjangoDatabase(), apply, tenant_scope=scope)) as app:
         for tenants, failure in zip(batches, itertools.cycle([503, None, 422, None, None])):
             if failure:
                 assert post(app, scripts(*tenants, f"beta {failure}", first=position)) == failure
@@ -101,20 +102,24 @@ class TenantLibraryTest(unittest.TestCase):
     def test_entries_and_callbacks_reach_their_schemas_through_rollbacks_and_new_connections(self) -> None:
         database, draw = self.enterContext(postgres()), random.Random(SEED)
         observer = self.enterContext(python_apps.connect(database))
+        port = psycopg.conninfo.conninfo_to_dict(self.enterContext(pgbouncer(database)))["port"]
+        pooler = {"HOST": "127.0.0.1", "PORT": port}
         batches = [draw.choices(SCHEMAS, k=draw.randint(1, 6)) for _ in range(40)]
         entries = enumerate(itertools.chain(*batches))
         expected = {(tenant, f"{kind} {number}") for number, tenant in entries for kind in ("entry", "callback")}
-        for library, is_cached, uses_blocks in itertools.product(
-            [django_tenants, django_pgschemas], [False, True], [False, True]
+        setups = [(None, {}), ("connection", {}), (None, pooler), ("connection", pooler)]
+        for library, (scope, address), is_cached, uses_blocks in itertools.product(
+            [django_tenants, django_pgschemas], setups, [False, True], [False, True]
         ):
-            with self.subTest(library=library.__name__, is_cached=is_cached, uses_blocks=uses_blocks, seed=SEED):
+            options = {"scope": scope, "address": address, "is_cached": is_cached, "uses_blocks": uses_blocks}
+            with self.subTest(library=library.__name__, seed=SEED, **options):
                 for name in SCHEMAS:
                     observer.execute(f"DROP SCHEMA IF EXISTS {name} CASCADE; CREATE SCHEMA {name}")
                     observer.execute(f"CREATE TABLE {name}.notes (id text PRIMARY KEY DEFERRABLE)")
                 observer.execute(LINKS)
-                configure = functools.partial(library, python_apps.django_settings(database), is_cached)
+                configure = functools.partial(library, python_apps.django_settings(database) | address, is_cached)
                 with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as process:
-                    process.submit(receive, configure, uses_blocks, batches).result()
+                    process.submit(receive, configure, scope, uses_blocks, batches).result()
                 rows = observer.execute(" UNION ".join(f"SELECT '{name}', id FROM {name}.notes" for name in SCHEMAS))
                 self.assertEqual(set(rows), expected)
                 ledgers = observer.execute("SELECT schemaname FROM pg_tables WHERE tablename = 'holdfast_applied'")

@@ -1,7 +1,10 @@
 """A database with the schemas of two tenants, for the tests of holdfast.Receiver on PostgreSQL."""
 
 import contextlib
+import functools
 import itertools
+import pathlib
+import re
 import unittest
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -19,6 +22,19 @@ from test_python_receiver import post, run_script, scripts
 
 SCHEMAS = ("acme", "beta", "public")
 INSERT = "INSERT INTO users DEFAULT VALUES"
+SEATS = "CREATE TABLE seats (id int CONSTRAINT seat UNIQUE DEFERRABLE)"
+
+
+@functools.cache
+def _server() -> str:
+    """The classes of a module share one server."""
+    database = unittest.enterModuleContext(postgres())
+    unittest.addModuleCleanup(_server.cache_clear)
+    with python_apps.connect(database) as connection:
+        # The user acme can select the role beta, but does not have its privileges otherwise.
+        connection.execute("CREATE ROLE beta; CREATE ROLE acme NOINHERIT IN ROLE beta")
+        connection.execute("ALTER ROLE test SET log_statement = 'all'")
+    return database
 
 
 def driver_cursor(handle: Any) -> Any:
@@ -27,11 +43,13 @@ def driver_cursor(handle: Any) -> Any:
 
 
 class TenantCase(unittest.TestCase):
+    # The option `tenant_scope` of the receivers.
+    scope: Any = None
+
     @classmethod
     def setUpClass(cls) -> None:
-        cls.database = cls.enterClassContext(postgres())
+        cls.database = _server()
         cls.observer = cls.enterClassContext(python_apps.connect(cls.database))
-        cls.observer.execute("CREATE ROLE acme; ALTER ROLE test SET log_statement = 'all'")
         if not django.conf.settings.configured:
             django.conf.settings.configure(DATABASES={"default": python_apps.django_settings(cls.database)})
             django.setup()
@@ -63,7 +81,7 @@ class TenantCase(unittest.TestCase):
         return sqlalchemy.create_engine("postgresql+psycopg://", poolclass=kind, creator=pool.getconn)
 
     def receiver(self, source: Any, apply: Callable[..., object] = run_script) -> holdfast.Receiver:
-        return self.enterContext(contextlib.closing(holdfast.Receiver(source, apply)))
+        return self.enterContext(contextlib.closing(holdfast.Receiver(source, apply, tenant_scope=self.scope)))
 
     def receivers(self, apply: Callable[..., object] = run_script) -> Iterator[holdfast.Receiver]:
         for source in self.connect, self.engine("psycopg"), self.engine("psycopg2"), holdfast.DjangoDatabase():
@@ -92,3 +110,20 @@ class TenantCase(unittest.TestCase):
         port = psycopg.conninfo.conninfo_to_dict(self.enterContext(pgbouncer(self.database)))["port"]
         address = {"HOST": "127.0.0.1", "PORT": port, "USER": "test", "OPTIONS": {}}
         self.enterContext(mock.patch.dict(django.db.connections.settings["default"], address))
+
+    def server_log(self) -> pathlib.Path:
+        return pathlib.Path(self.observer.info.host, "log")
+
+    def make_round_trips_exact(self) -> None:
+        self.enterContext(mock.patch("holdfast._postgres_batch.KEEPALIVE_SECONDS", 3600))
+        # Trimming follows a sample of the new ranges, and would add a query to some batches.
+        self.enterContext(mock.patch("holdfast._tables._is_due_for_trimming", return_value=False))
+
+    def round_trips(self, app: holdfast.Receiver, script: str) -> tuple[float, float]:
+        """The round trips for each entry and for each batch, as the server's log counts them."""
+        log, totals = self.server_log(), []
+        for count in 1, 10, 30:
+            self.send(app, *[script] * count)
+            totals.append(len(re.findall("LOG: +(statement|execute)", log.read_text())))
+        small, large = totals[1] - totals[0], totals[2] - totals[1]
+        return (large - small) / 20, small - (large - small) / 2

@@ -36,7 +36,14 @@ def tenant_of(borrow: Callable[[], Any]) -> tuple[str, ...]:
         return tenant
 
 
-class InferredScopeTest(TenantCase):
+class PoolChecks:
+    """These hold for every scope."""
+
+    def test_a_function_that_escapes_the_transaction_leaves_no_tenant_in_the_pool(self) -> None:
+        pool = self.pool()
+        self.send(self.receiver(self.engine_on(pool)), "ROLLBACK; SET search_path = acme; COMMIT", status=503)
+        self.assertEqual(tenant_of(pool.getconn), DEFAULT)
+
     def test_a_connection_returns_to_its_pool_without_a_tenant(self) -> None:
         pool, engines = self.pool(), [self.engine("psycopg"), self.engine("psycopg2")]
         for source, borrow in (self.engine_on(pool), pool.getconn), *[(each, each.raw_connection) for each in engines]:
@@ -47,17 +54,14 @@ class InferredScopeTest(TenantCase):
                     self.assertEqual(tenant_of(borrow), DEFAULT, (source, selection, last))
                 app.close()
 
-    def test_a_function_that_escapes_the_transaction_leaves_no_tenant_in_the_pool(self) -> None:
-        pool = self.pool()
-        self.send(self.receiver(self.engine_on(pool)), "ROLLBACK; SET search_path = acme; COMMIT", status=503)
-        self.assertEqual(tenant_of(pool.getconn), DEFAULT)
-
     def test_a_closed_receiver_leaves_no_tenant_in_a_pool(self) -> None:
         pool = self.pool()
-        for source in pool.getconn, self.engine_on(pool, sqlalchemy.QueuePool):
+        engine = self.engine_on(pool, sqlalchemy.QueuePool)
+        for source in pool.getconn, engine:
             with contextlib.closing(self.receiver(source)) as app:
                 for _ in range(2):
                     self.send(app, "SET search_path = acme")
+            engine.dispose()
             self.assertEqual(tenant_of(pool.getconn), DEFAULT, source)
 
     def test_a_borrowed_connection_has_no_tenant_after_a_batch(self) -> None:
@@ -65,7 +69,7 @@ class InferredScopeTest(TenantCase):
         for selection in SELECTIONS:
             for as_source in (lambda connection: connection), (lambda connection: lambda: connection):
                 with pool.connection() as connection:
-                    self.send(holdfast.Receiver(as_source(connection), run_script), selection)
+                    self.send(holdfast.Receiver(as_source(connection), run_script, tenant_scope=self.scope), selection)
                 self.assertEqual(tenant_of(pool.getconn), DEFAULT, selection)
 
     def test_django_returns_no_tenant_to_its_pool(self) -> None:
@@ -101,6 +105,10 @@ class InferredScopeTest(TenantCase):
                 self.send(app, "SET search_path = acme")
             # The first batch may have used a connection that the pool's other users know.
             self.assertEqual(len(set(backends[1:])), 1)
+
+
+class LastingTenantChecks(PoolChecks):
+    """These hold if a tenant can outlast its entry."""
 
     def test_apply_can_share_its_cache_of_tenants_with_the_other_users_of_an_engine(self) -> None:
         def insert(connection: sqlalchemy.Connection, tenant: str) -> None:
@@ -184,3 +192,31 @@ class InferredScopeTest(TenantCase):
                     other.execute(INSERT)
                     other.commit()
             self.assertEqual(self.take_rows(), [6, 0, 3])
+
+
+class InferredScopeTest(LastingTenantChecks, TenantCase):
+    pass
+
+
+class EntryScopeTest(PoolChecks, TenantCase):
+    scope = "entry"
+
+
+class ConnectionScopeTest(LastingTenantChecks, TenantCase):
+    scope = "connection"
+
+    def test_the_other_clients_of_a_pooler_do_not_get_the_tenant_of_a_callback(self) -> None:
+        def callback(connection: Any, statement: str) -> None:
+            connection.cursor().execute(f"{statement}; {INSERT}")
+            # A pooler can pass on the session whenever it has no transaction.
+            statuses.append(connection.connection.info.transaction_status.name)
+
+        def apply(connection: Any, entry: holdfast.Entry) -> None:
+            transaction.on_commit(lambda: callback(connection, entry.value.decode()))
+
+        self.put_django_behind_a_pooler()
+        app, statuses = self.receiver(holdfast.DjangoDatabase(), apply), []
+        with self.assertLogs("holdfast", "ERROR"):
+            self.send(app, "SET search_path = acme", "SET search_path = beta; SELECT 1 / 0", "SELECT")
+        self.assertEqual((self.take_rows(), statuses), ([2, 0, 0], ["INTRANS"] * 2))
+        self.assertEqual(tenant_of(lambda: django.db.connections.create_connection("default")), DEFAULT)

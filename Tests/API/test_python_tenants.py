@@ -1,9 +1,7 @@
-"""holdfast.Receiver on PostgreSQL: the tenant that each entry gets, and the round trips that an entry costs."""
+"""holdfast.Receiver on PostgreSQL without `tenant_scope`: the tenant that each entry gets, and its round trips."""
 
 import inspect
 import itertools
-import pathlib
-import re
 from collections.abc import Callable
 from typing import Any
 from unittest import mock
@@ -12,12 +10,11 @@ import holdfast
 import psycopg
 import psycopg2.extras
 import sqlalchemy
-from python_tenants import INSERT, TenantCase, driver_cursor
+from python_tenants import INSERT, SEATS, TenantCase, driver_cursor
 from test_python_receiver import LINKS, post, run_script, scripts
 
 LOOKUP = "SELECT FROM tenants"
 UNRECOGNISED = "SELECT set_config(name, 'acme', {}) FROM lower('ROLE') AS name"
-SEATS = "CREATE TABLE seats (id int CONSTRAINT seat UNIQUE DEFERRABLE)"
 
 
 class InferredScopeTest(TenantCase):
@@ -183,6 +180,7 @@ class InferredScopeTest(TenantCase):
             with self.assertLogs("holdfast") as log:
                 for _ in range(2):
                     self.send(app, f"{selection}; {INSERT}", INSERT, f"{selection}; {INSERT}")
+            self.assertIn("tenant_scope", log.output[0])
             self.assertEqual((self.take_rows(), len(log.output)), ([4, 0, 2], 1), (body, selection))
 
     def test_a_local_tenant_does_not_replace_the_cached_one_of_its_entry(self) -> None:
@@ -303,19 +301,8 @@ class InferredScopeTest(TenantCase):
         self.enterContext(mock.patch("holdfast._postgres_batch.KEEPALIVE_SECONDS", -1))
         self.assertEqual(self.round_trips(self.receiver(self.connect, lambda *_: None), "")[0], 1)
 
-    def round_trips(self, app: holdfast.Receiver, script: str) -> tuple[float, float]:
-        """The round trips for each entry and for each batch, as the server's log counts them."""
-        log, totals = pathlib.Path(self.observer.info.host, "log"), []
-        for count in 1, 10, 30:
-            self.send(app, *[script] * count)
-            totals.append(len(re.findall("LOG: +(statement|execute)", log.read_text())))
-        small, large = totals[1] - totals[0], totals[2] - totals[1]
-        return (large - small) / 20, small - (large - small) / 2
-
     def test_an_entry_costs_a_round_trip_only_for_a_tenant_or_for_deferrable_constraints(self) -> None:
-        self.enterContext(mock.patch("holdfast._postgres_batch.KEEPALIVE_SECONDS", 3600))
-        # Trimming follows a sample of the new ranges, and would add a query to some batches.
-        self.enterContext(mock.patch("holdfast._tables._is_due_for_trimming", return_value=False))
+        self.make_round_trips_exact()
         apps = list(self.receivers())
         for migration, script, expected in [
             ("", "UPDATE users SET role = ''", 1),

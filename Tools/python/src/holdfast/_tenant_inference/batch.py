@@ -42,7 +42,8 @@ class Inference:
             self.has_warned = True
             logger.warning(
                 "'apply' has changed the role or the search path, and the receiver cannot tell whether the change "
-                "should outlast its entry, so it undoes the change after the entry."
+                "should outlast its entry, so it undoes the change after the entry. Pass tenant_scope='entry' to the "
+                "Receiver if that is right, or tenant_scope='connection' if your code or a library caches the tenant."
             )
 
 
