@@ -16,9 +16,12 @@ def columns_of(names: Iterable[str]) -> str:
 
 
 def assign(settings: Mapping[str, str], *, is_local: bool) -> str:
-    """Statements that change the settings. They have no parameters, so they can share a round trip with others."""
+    """A statement that changes the settings in order. It has no parameters, so it can share a round trip."""
     escaped = {name: value.replace("\\", "\\\\").replace("'", "''") for name, value in settings.items()}
-    return "".join(f"SELECT set_config('{name}', E'{value}', {is_local});" for name, value in escaped.items())
+    calls = ", ".join(f"set_config('{name}', E'{value}', {is_local})" for name, value in escaped.items())
+    # The drivers take time for each result and each column, so there is only one of each. Without the schema, an
+    # application's own concat(text, text) would be a better match, and might not evaluate its arguments in order.
+    return f"SELECT pg_catalog.concat({calls});" if calls else ""
 
 
 def difference(wanted: Settings, current: Settings) -> Settings:

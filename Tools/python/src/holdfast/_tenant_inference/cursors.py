@@ -75,7 +75,10 @@ def _with_observer(base: type) -> type:
 def _statement(cursor: Any, method: str, arguments: list[Any]) -> str:
     """Returns an empty text for a statement that it cannot read. Only the driver decides whether that is valid."""
     try:
-        text = next(filter(None, (_text(argument, cursor) for argument in arguments)), "").lower()
+        text = ""
+        for argument in arguments:
+            if text := _text(argument, cursor).lower():
+                break
         if "set_config" not in text:
             return f"{text}()" if method == "callproc" else text
         # Reading an iterator would consume it.
