@@ -58,6 +58,8 @@ func (s *Store) route(w http.ResponseWriter, r *http.Request) error {
 	case "GET /status":
 		current := status{Leader: s.leaderID(), LastIndex: s.raft.LastIndex(), HasPlug: s.fsm.plug != nil}
 		return json.NewEncoder(w).Encode(current)
+	case "GET /metrics":
+		return s.serveMetrics(w)
 	case "POST /members":
 		return s.AddMember(query.Get("http"), query.Get("raft"))
 	case "DELETE /members":
@@ -122,6 +124,20 @@ func (s *Store) serveBackup(w http.ResponseWriter, r *http.Request) error {
 	}
 	w.Header().Set("Content-Type", "application/gzip")
 	http.ServeContent(w, r, "", time.Time{}, file)
+	return nil
+}
+
+// serveMetrics responds with the metrics of this member's plug, in the text format of Prometheus.
+func (s *Store) serveMetrics(w http.ResponseWriter) error {
+	if s.fsm.plug == nil {
+		return errNoPlug
+	}
+	var metrics struct{ Text string }
+	if err := s.fsm.plug.Call("metrics", nil, &metrics); err != nil {
+		return err
+	}
+	w.Header().Set("Content-Type", "text/plain; version=0.0.4")
+	io.WriteString(w, metrics.Text)
 	return nil
 }
 
