@@ -17,11 +17,15 @@ def columns_of(names: Iterable[str]) -> str:
 
 def assign(settings: Mapping[str, str], *, is_local: bool) -> str:
     """A statement that changes the settings in order. It has no parameters, so it can share a round trip."""
-    escaped = {name: value.replace("\\", "\\\\").replace("'", "''") for name, value in settings.items()}
-    calls = ", ".join(f"set_config('{name}', E'{value}', {is_local})" for name, value in escaped.items())
+    calls = []
+    for name, value in settings.items():
+        escaped = value.replace("\\", "\\\\").replace("'", "''")
+        calls.append(f"set_config('{name}', E'{escaped}', {is_local})")
+    if len(calls) <= 1:
+        return f"SELECT {calls[0]};" if calls else ""
     # The drivers take time for each result and each column, so there is only one of each. Without the schema, an
     # application's own concat(text, text) would be a better match, and might not evaluate its arguments in order.
-    return f"SELECT pg_catalog.concat({calls});" if calls else ""
+    return f"SELECT pg_catalog.concat({', '.join(calls)});"
 
 
 def difference(wanted: Settings, current: Settings) -> Settings:

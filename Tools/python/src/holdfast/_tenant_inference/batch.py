@@ -18,7 +18,7 @@ from .._postgres_settings import SAFETY_SETTINGS, TENANT_SETTINGS, USER_SETTINGS
 from .._writes import Entry
 from .cursors import observing
 from .functions import CAN_READ_FUNCTIONS, FINGERPRINT, changes_by_function
-from .statements import ANY_SETTING, Change, Scope, changes_in, is_called, scope_by_name
+from .statements import ANY_SETTING, Change, Scope, changes_in_statement, is_called, scope_by_name
 
 logger = logging.getLogger("holdfast")
 
@@ -135,16 +135,13 @@ class InferredScopeBatch(PostgresBatch):
             self._may_lack_guard = True
         if "deferrable" in statement or "initially deferred" in statement:
             self._may_have_new_constraints = True
-        if self._histories:
+        if self._histories and self._unreliable:
             self._read_session_values(self._unreliable)
-        direct = (
-            [*changes_in(statement, is_procedural=statement.lstrip().startswith("do"))] if "set" in statement else []
-        )
-        functions = self._inference.functions
-        called = [change for name in functions if is_called(name, statement) for change in functions[name]]
-        if not direct and not called:
+        direct, functions = changes_in_statement(statement), self._inference.functions
+        if not direct and not functions:
             return
-        for name, scope in scope_by_name(direct + called).items():
+        called = [change for name in functions if is_called(name, statement) for change in functions[name]]
+        for name, scope in scope_by_name([*direct, *called]).items():
             if name == ANY_SETTING:
                 self._read_session_values(TENANT_SETTINGS)
             elif name in SAFETY_SETTINGS:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 PLACEHOLDER = re.compile(r"%%|%(?:\((\w+)\))?[sbt]")
+NAME = re.compile(r"[\w.]+")
 
 # Gets each statement in lower case, before it runs.
 Observer = Callable[[str], None]
@@ -122,4 +123,4 @@ def _with_parameters(text: str, parameters: Sequence[object] | Mapping[str, obje
 def _literal(value: object) -> str:
     """Only a setting's name or a scope matters. Other data must not be taken for a part of the statement."""
     text = str(value).lower() if isinstance(value, (str, bool)) else ""
-    return f"'{text}'" if re.fullmatch(r"[\w.]+", text) else "?"
+    return f"'{text}'" if NAME.fullmatch(text) else "?"

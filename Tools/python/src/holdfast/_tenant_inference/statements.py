@@ -1,6 +1,7 @@
 """Recognises the changes of settings in the text of a statement or a function, which must be in lower case."""
 
 import enum
+import functools
 import re
 from collections.abc import Iterable, Iterator
 
@@ -30,6 +31,21 @@ IS_LOCAL = re.compile(r"\s*'?(t|true|f|false)'?(?:::\w+)?\s*")
 PROCEDURAL_START = re.compile(r"(?:['$]|\b(?:begin|then|else|loop)\b)(?=\s*(?:(?:re)?set\s|--|/\*))")
 LITERAL_OR_COMMENT = re.compile(r"--[^\n]*|/\*.*?\*/|\be'(?:[^'\\]|\\.|'')*+'|'[^']*'", re.DOTALL)
 PUNCTUATION = re.compile(rf"{LITERAL_OR_COMMENT.pattern}|[(),]", re.DOTALL)
+# An application repeats the few short statements that select its tenants. Longer ones are not worth their memory.
+CACHED_CHARACTERS_MAX = 200
+
+
+def changes_in_statement(text: str) -> tuple[Change, ...]:
+    if "set" not in text:
+        return ()
+    return _parse_cached(text) if len(text) <= CACHED_CHARACTERS_MAX else _parse(text)
+
+
+def _parse(text: str) -> tuple[Change, ...]:
+    return tuple(changes_in(text, is_procedural=text.lstrip().startswith("do")))
+
+
+_parse_cached = functools.lru_cache(maxsize=256)(_parse)
 
 
 def changes_in(text: str, *, is_procedural: bool) -> Iterator[Change]:
