@@ -67,6 +67,15 @@ groups:
           summary: "Region {{ $labels.region }} needs a resynchronisation: it may be missing writes that are not in its queue."
           page: Runbook.md#a-region-needs-a-resync
 
+      # A write for an unknown region marks no region, so HoldfastNeedsResync does not cover it.
+      - alert: HoldfastWritesNotQueued
+        expr: max by (job) (holdfast_unqueued_writes) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} could not queue {{ $value }} of its committed writes, which will not be delivered."
+          page: Runbook.md#committed-writes-were-not-queued
+
       - alert: HoldfastRowsDiffer
         expr: max by (job, region, table, range) (holdfast_rows_differ) == 1
         labels: {severity: critical}
@@ -151,13 +160,21 @@ groups:
           summary: "Region {{ $labels.region }} rejects the write at position {{ $value }}, which blocks all later writes."
           page: Runbook.md#a-region-refuses-a-write
 
+      - alert: HoldfastReplicaStopped
+        expr: holdfast_replica_stopped == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Replica {{ $labels.instance }} has stopped after an error. It queues and delivers nothing until it is restarted."
+          page: Runbook.md#a-member-has-stopped
+
       - alert: HoldfastLogUnreachable
         expr: holdfast_log_reachable == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Replica {{ $labels.instance }} cannot write to etcd."
-          page: Runbook.md#etcd-is-unreachable
+          summary: "Replica {{ $labels.instance }} cannot write to the replicated log. It is cut off, or the log has no quorum."
+          page: Runbook.md#the-log-is-unreachable
 
       - alert: HoldfastEtcdMemberDown
         expr: max by (job) (holdfast_problems{kind="etcdMember"}) > 0
@@ -196,7 +213,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Replica {{ $labels.member }} has not reported for over a minute. It is down, frozen or cut off from etcd."
+          summary: "Replica {{ $labels.member }} has not reported for over a minute. It is down, stopped, frozen or cut off from the replicated log."
           page: Runbook.md#a-replica-is-down
 
       - alert: HoldfastLogNotTrimmed

@@ -125,3 +125,41 @@ tests:
       - expr: max by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 60m
         exp_samples: [{"labels": "{alertname=\"HoldfastGone\", job=\"holdfast-pods\"}", "value": 1}]
+  - name: one member stops until it is restarted, and another reports a stop only while it shuts down
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_replica_stopped{job="holdfast",instance="n1",shard="6"}', values: '0x8'}
+      - {series: 'holdfast_replica_stopped{job="holdfast",instance="n1",shard="7"}', values: '0x1 1x3 0x2'}
+      - {series: 'holdfast_replica_stopped{job="holdfast",instance="n2",shard="7"}', values: '0x2 1 0x4'}
+    alert_rule_test:
+      - alertname: HoldfastReplicaStopped
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: holdfast, instance: n1, shard: "7"}
+            exp_annotations:
+              summary: "Replica n1 has stopped after an error. It queues and delivers nothing until it is restarted."
+              page: Runbook.md#a-member-has-stopped
+      - {alertname: HoldfastReplicaStopped, eval_time: 6m, exp_alerts: []}
+    promql_expr_test:
+      - expr: max by (alertname, instance) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 8m
+        exp_samples: [{"labels": "{alertname=\"HoldfastReplicaStopped\", instance=\"n1\"}", "value": 1}]
+  - name: all members record the same unqueued writes, which cause one alert until an operator clears the record
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_unqueued_writes{job="holdfast",instance="n1"}', values: '0 2x3 0x1'}
+      - {series: 'holdfast_unqueued_writes{job="holdfast",instance="n2"}', values: '0 2x3 0x1'}
+      - {series: 'holdfast_unqueued_writes{job="holdfast-other",instance="n3"}', values: '0x6'}
+    alert_rule_test:
+      - alertname: HoldfastWritesNotQueued
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: holdfast}
+            exp_annotations:
+              summary: "holdfast could not queue 2 of its committed writes, which will not be delivered."
+              page: Runbook.md#committed-writes-were-not-queued
+      - {alertname: HoldfastWritesNotQueued, eval_time: 5m, exp_alerts: []}
+    promql_expr_test:
+      - expr: max by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{"labels": "{alertname=\"HoldfastWritesNotQueued\"}", "value": 1}]
