@@ -9,20 +9,24 @@ import (
 type op byte
 
 const (
-	opSet    op = 'S' // key, value
-	opDelete op = 'D' // key
+	opSet     op = 'S' // key, value, version
+	opDelete  op = 'D' // key, an empty value, version
+	opReceive op = 'R' // a batch from another region
 
 	// A member without a plug cannot apply the following entries.
-	opEnable      op = 'E' // no arguments; says that every member has a plug
-	opHoldfast    op = 'H' // an entry that a plug has proposed
-	opResyncBegin op = 'B' // the resync's ID, regions...
-	opResyncKeys  op = 'K' // the resync's ID, keys...
-	opResyncEnd   op = 'N' // the resync's ID
+	opEnable       op = 'E' // no arguments; says that every member has a plug
+	opHoldfast     op = 'H' // an entry that a plug has proposed
+	opResyncBegin  op = 'B' // the resync's ID, regions...
+	opResyncKeys   op = 'K' // the resync's ID, keys...
+	opResyncMarker op = 'M' // the resync's ID, the marker's key, the cluster's name
 )
 
 var minArgs = map[op]int{
-	opSet: 2, opDelete: 1, opEnable: 0, opHoldfast: 1, opResyncBegin: 2, opResyncKeys: 2, opResyncEnd: 1,
+	opSet: 3, opDelete: 3, opReceive: 1,
+	opEnable: 0, opHoldfast: 1, opResyncBegin: 2, opResyncKeys: 2, opResyncMarker: 3,
 }
+
+func (o op) needsPlug() bool { return o != opSet && o != opDelete && o != opReceive }
 
 // An entry is encoded as its op, its time in 8 bytes, and its arguments, each after its length as a varint.
 type entry struct {
@@ -51,7 +55,7 @@ func decodeEntry(data []byte) (entry, error) {
 	if len(data) < headerBytes {
 		return entry{}, fmt.Errorf("%w: the entry's header is truncated", ErrInvalid)
 	}
-	e := entry{op: op(data[0]), timeMs: int64(binary.BigEndian.Uint64(data[1:])), args: make([][]byte, 0, 2)}
+	e := entry{op: op(data[0]), timeMs: int64(binary.BigEndian.Uint64(data[1:])), args: make([][]byte, 0, 3)}
 	for rest := data[headerBytes:]; len(rest) > 0; {
 		size, n := binary.Uvarint(rest)
 		if n <= 0 || size > uint64(len(rest)-n) {

@@ -1,7 +1,6 @@
 package kv
 
 import (
-	"errors"
 	"log"
 	"sync"
 	"sync/atomic"
@@ -9,17 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"example.com/raftkv/holdfast"
-	"example.com/raftkv/region"
 )
-
-// state is what the members replicate besides the plug's queues.
-type state struct {
-	Values  map[string]string
-	Enabled bool // Every member has a plug.
-	// Regions receive each change. They come from the log, because the members' flags could differ.
-	Regions  []string
-	ResyncID string // the resync that began last
-}
 
 // fsm implements raft.FSM.
 type fsm struct {
@@ -37,7 +26,7 @@ type fsm struct {
 // the order of the log. It returns nil or an error.
 func (f *fsm) Apply(committed *raft.Log) any {
 	e, err := decodeEntry(committed.Data)
-	if err == nil && f.plug == nil && e.op != opSet && e.op != opDelete {
+	if err == nil && f.plug == nil && e.op.needsPlug() {
 		err = errNoPlug
 	}
 	if err != nil {
@@ -49,8 +38,8 @@ func (f *fsm) Apply(committed *raft.Log) any {
 		return nil
 	}
 	writes, err := f.update(e)
-	if regions := f.regions(); len(writes) > 0 && len(regions) > 0 {
-		f.logPlugFailure(f.plug.ApplyAppend(committed.Index, e.timeMs, writes, regions))
+	if len(writes) > 0 {
+		f.logPlugFailure(f.plug.ApplyAppend(committed.Index, e.timeMs, writes, f.regions()))
 	}
 	return err
 }
@@ -59,37 +48,22 @@ func (f *fsm) Apply(committed *raft.Log) any {
 func (f *fsm) update(e entry) (writes []holdfast.Write, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if (e.op == opResyncKeys || e.op == opResyncEnd) && string(e.args[0]) != f.state.ResyncID {
-		return nil, errors.New("a restore or another resync has interrupted this resync; repeat it")
-	}
 	switch e.op {
-	case opSet:
-		f.state.Values[string(e.args[0])] = string(e.args[1])
-		writes = append(writes, holdfast.Write{Key: e.args[0], Value: e.args[1]})
-	case opDelete:
-		delete(f.state.Values, string(e.args[0]))
-		writes = append(writes, holdfast.Write{Kind: holdfast.Delete, Key: e.args[0]})
+	case opSet, opDelete:
+		writes, err = f.state.change(e)
+	case opReceive:
+		err = f.state.receive(e.args[0])
 	case opEnable:
 		f.state.Enabled = true
 		f.signalEnabled()
-	case opResyncBegin:
-		f.state.ResyncID = string(e.args[0])
-		f.state.Regions = nil
-		for _, name := range e.args[1:] {
-			f.state.Regions = append(f.state.Regions, string(name))
-		}
-		writes = append(writes, holdfast.Write{Key: []byte(region.ResyncBeginKey)})
-	case opResyncKeys:
-		// The values are read here. One that the proposer had read could overwrite a newer one in the region.
-		for _, key := range e.args[1:] {
-			if value, found := f.state.Values[string(key)]; found {
-				writes = append(writes, holdfast.Write{Key: key, Value: []byte(value)})
-			}
-		}
-	case opResyncEnd:
-		writes = append(writes, holdfast.Write{Key: []byte(region.ResyncEndKey)})
+	case opResyncBegin, opResyncKeys, opResyncMarker:
+		writes, err = f.state.applyResyncStep(e)
 	}
-	return writes, nil
+	if len(f.state.Regions) == 0 {
+		return nil, err
+	}
+	f.state.Counts.Queued += uint64(len(writes))
+	return writes, err
 }
 
 // logPlugFailure reports a stopped plug once. The entry is not lost: the other members queue it, and this one keeps it
@@ -102,6 +76,18 @@ func (f *fsm) logPlugFailure(err error) {
 
 func (f *fsm) signalEnabled() {
 	f.enableOnce.Do(func() { close(f.enabled) })
+}
+
+func (f *fsm) isEnabled() bool {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return f.state.Enabled
+}
+
+func (f *fsm) counts() Counts {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return f.state.Counts
 }
 
 func (f *fsm) regions() []string {
@@ -120,10 +106,5 @@ func (f *fsm) get(key string) (string, bool) {
 func (f *fsm) copyState() state {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	copied := f.state
-	copied.Values = make(map[string]string, len(f.state.Values))
-	for key, value := range f.state.Values {
-		copied.Values[key] = value
-	}
-	return copied
+	return f.state.clone()
 }

@@ -14,6 +14,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"example.com/raftkv/holdfast"
+	"example.com/raftkv/lease"
+	"example.com/raftkv/receiver"
 )
 
 // maxBodyBytes leaves room for the plug's entries, which have up to 1 MiB.
@@ -23,6 +25,7 @@ type status struct {
 	Leader    string `json:"leader"`
 	LastIndex uint64 `json:"lastIndex"`
 	HasPlug   bool   `json:"hasPlug"`
+	Counts    Counts `json:"counts"`
 }
 
 // Handler serves clients, operators and the other members. It has no authentication.
@@ -35,9 +38,14 @@ func (s *Store) Handler() http.Handler {
 }
 
 func statusCode(err error) int {
+	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.Is(err, ErrInvalid), errors.Is(err, holdfast.ErrMalformedRequest):
 		return http.StatusBadRequest
+	case errors.Is(err, ErrFenced), errors.Is(err, lease.ErrNotHeld):
+		return http.StatusConflict
+	case errors.As(err, &tooLarge), errors.Is(err, holdfast.ErrTooLarge):
+		return http.StatusRequestEntityTooLarge
 	case errors.Is(err, holdfast.ErrFull):
 		return http.StatusTooManyRequests
 	case errors.Is(err, holdfast.ErrNotProposed), errors.Is(err, raft.ErrNotLeader):
@@ -47,17 +55,17 @@ func statusCode(err error) int {
 	}
 }
 
+// route serves what every cluster has, and leaves the rest to routeRegion or routeController.
 func (s *Store) route(w http.ResponseWriter, r *http.Request) error {
-	if strings.HasPrefix(r.URL.Path, "/keys/") {
-		return s.serveKey(w, r, strings.TrimPrefix(r.URL.Path, "/keys/"))
-	}
 	query := r.URL.Query()
 	switch r.Method + " " + r.URL.Path {
-	case "GET /keys":
-		return json.NewEncoder(w).Encode(s.fsm.copyState().Values)
 	case "GET /status":
-		current := status{Leader: s.leaderID(), LastIndex: s.raft.LastIndex(), HasPlug: s.fsm.plug != nil}
-		return json.NewEncoder(w).Encode(current)
+		return json.NewEncoder(w).Encode(status{
+			Leader:    s.leaderID(),
+			LastIndex: s.raft.LastIndex(),
+			HasPlug:   s.fsm.plug != nil,
+			Counts:    s.fsm.counts(),
+		})
 	case "GET /metrics":
 		return s.serveMetrics(w)
 	case "POST /members":
@@ -66,26 +74,58 @@ func (s *Store) route(w http.ResponseWriter, r *http.Request) error {
 		return s.RemoveMember(query.Get("http"))
 	case "POST /replication":
 		return s.StartReplication(r.Context())
-	case "POST /resync":
-		return s.Resync(r.Context())
-	case "GET /backup":
-		return s.serveBackup(w, r)
-	case "POST /restore":
-		epoch, err := strconv.ParseUint(query.Get("epoch"), 10, 64)
-		if err != nil {
-			return fmt.Errorf("%w: pass the highest epoch that a region has seen as ?epoch=N", ErrInvalid)
-		}
-		return s.Restore(r.Body, epoch)
 	case "POST /holdfast":
 		return s.serveCall(w, r)
 	case "POST /raft/snapshot":
 		return s.raft.Snapshot().Error()
 	case "POST /raft/entries":
 		return s.serveForwarded(w, r)
+	}
+	if s.isController() {
+		return s.routeController(w, r)
+	}
+	return s.routeRegion(w, r)
+}
+
+func (s *Store) routeRegion(w http.ResponseWriter, r *http.Request) error {
+	if strings.HasPrefix(r.URL.Path, "/keys/") {
+		return s.serveKey(w, r, strings.TrimPrefix(r.URL.Path, "/keys/"))
+	}
+	switch r.Method + " " + r.URL.Path {
+	case "GET /keys":
+		return json.NewEncoder(w).Encode(s.fsm.copyState().Values)
+	case "GET /versions":
+		return json.NewEncoder(w).Encode(s.fsm.copyState().Versions)
+	case "POST /batches":
+		receiver.Handler{Commit: s.commitBatch, HasQuorum: s.hasQuorum}.ServeHTTP(w, r)
+	case "GET /epoch":
+		return s.serveEpoch(w, r.URL.Query().Get("sender"))
+	case "POST /resync":
+		return s.Resync(r.Context())
+	case "GET /backup":
+		return s.serveBackup(w, r)
+	case "POST /restore":
+		epoch, err := strconv.ParseUint(r.URL.Query().Get("epoch"), 10, 64)
+		if err != nil {
+			return fmt.Errorf("%w: pass the highest epoch that a region has seen as ?epoch=N", ErrInvalid)
+		}
+		return s.Restore(r.Body, epoch)
 	default:
 		http.NotFound(w, r)
-		return nil
 	}
+	return nil
+}
+
+// serveEpoch responds with the highest epoch of a sender's batches, which that sender needs for a rollback.
+func (s *Store) serveEpoch(w http.ResponseWriter, sender string) error {
+	if sender == "" {
+		return fmt.Errorf("%w: pass the name of the sending cluster as ?sender=NAME", ErrInvalid)
+	}
+	// A member that has just started has not applied its log yet, and would report an epoch that is too low.
+	if err := s.raft.Barrier(timeout).Error(); err != nil {
+		return err
+	}
+	return json.NewEncoder(w).Encode(s.fsm.copyState().Received.Epochs[sender])
 }
 
 func (s *Store) serveKey(w http.ResponseWriter, r *http.Request, key string) error {

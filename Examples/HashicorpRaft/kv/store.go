@@ -2,6 +2,7 @@
 package kv
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log"
@@ -15,6 +16,8 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb"
 
 	"example.com/raftkv/holdfast"
+	"example.com/raftkv/lease"
+	"example.com/raftkv/version"
 )
 
 const (
@@ -23,29 +26,28 @@ const (
 	timeout       = 10 * time.Second
 )
 
-// ErrInvalid is wrapped by the errors of requests that must be corrected before they are repeated.
-var ErrInvalid = errors.New("invalid request")
+var (
+	// ErrInvalid is wrapped by the errors of requests that must be corrected before they are repeated.
+	ErrInvalid = errors.New("invalid request")
+	// ErrFenced is wrapped by the errors of writes that had no effect, because their epoch has ended.
+	ErrFenced = errors.New("fenced")
 
-var errNoPlug = fmt.Errorf("%w: the member runs without Holdfast; restart it with a remote region", ErrInvalid)
+	errNoPlug   = fmt.Errorf("%w: the member runs without Holdfast; restart it with a remote region", ErrInvalid)
+	errNoQuorum = errors.New("this member has no quorum")
+)
 
 // Config describes one member.
 type Config struct {
 	Dir string
+	// Cluster names the Raft cluster in its plug and in the versions of its writes. It must be unique.
+	Cluster string
 	// Raft.LocalID must be the address at which the member serves Handler, because followers forward entries to it.
 	Raft      *raft.Config
 	Transport raft.Transport
 	// Bootstrap makes this the first member of a new cluster, unless Dir has data.
 	Bootstrap bool
-	// Replication is nil for a member without a plug, which behaves like the store before it adopted Holdfast.
+	// Replication is nil for a member without a plug, which can receive writes but sends none.
 	Replication *Replication
-}
-
-// Replication describes the deployment.
-type Replication struct {
-	Cluster string            // its name
-	Local   string            // this cluster's region
-	Remote  []string          // the regions that receive the changes
-	Sinks   map[string]string // the URL of each remote region
 }
 
 // A Store is one member of the cluster.
@@ -55,7 +57,8 @@ type Store struct {
 	logs      *raftboltdb.BoltStore
 	snapshots *raft.FileSnapshotStore
 	raft      *raft.Raft
-	closed    chan struct{}
+	lease     *lease.Keeper // nil in a region without a controller
+	cancel    func()        // ends the background work
 }
 
 // Open starts a member with the data in its directory.
@@ -64,16 +67,27 @@ func Open(config Config) (*Store, error) {
 	if err := s.open(s.startRaft); err != nil {
 		return nil, err
 	}
-	go s.connectWhenEnabled()
+	ctx, cancel := context.WithCancel(context.Background())
+	s.cancel = cancel
+	go s.connectWhenEnabled(ctx)
+	if r := config.Replication; r != nil && r.Controller != "" {
+		s.lease = &lease.Keeper{
+			Controller: r.Controller,
+			Region:     r.Local,
+			HasQuorum:  s.hasQuorum,
+			IsDrained:  s.isDrained,
+		}
+		go s.lease.Run(ctx)
+	}
 	return s, nil
 }
 
 func newStore(config Config) *Store {
-	s := &Store{config: config, closed: make(chan struct{})}
+	s := &Store{config: config, cancel: func() {}}
 	s.fsm = &fsm{
 		scratch: filepath.Join(config.Dir, "scratch"),
 		enabled: make(chan struct{}),
-		state:   state{Values: map[string]string{}},
+		state:   newState(),
 	}
 	return s
 }
@@ -111,14 +125,18 @@ func (s *Store) openPlug() (err error) {
 	if s.config.Replication == nil {
 		return nil
 	}
-	s.fsm.plug, err = holdfast.Open(holdfast.Options{
-		Path:      filepath.Join(s.config.Dir, "holdfast"),
-		Cluster:   s.config.Replication.Cluster,
-		Name:      plugName(string(s.config.Raft.LocalID)),
-		Heartbeat: s.config.Replication.Local,
-		Sinks:     s.config.Replication.Sinks,
-		Log:       func(_ int, line string) { log.Print("holdfast: ", line) },
-	})
+	options := holdfast.Options{
+		Path:    filepath.Join(s.config.Dir, "holdfast"),
+		Cluster: s.config.Cluster,
+		Name:    plugName(string(s.config.Raft.LocalID)),
+		Sinks:   s.config.Replication.Sinks,
+		Log:     func(_ int, line string) { log.Print("holdfast: ", line) },
+	}
+	// The controller must not send heartbeats for a region, because they would hide that region's failure.
+	if !s.isController() {
+		options.Heartbeat = s.config.Replication.Local
+	}
+	s.fsm.plug, err = holdfast.Open(options)
 	return err
 }
 
@@ -151,7 +169,7 @@ func (s *Store) soleVoter() raft.Configuration {
 
 // Close stops the engine, and then the plug. Call it once.
 func (s *Store) Close() (err error) {
-	close(s.closed)
+	s.cancel()
 	if s.raft != nil {
 		err = s.raft.Shutdown().Error()
 	}
@@ -172,33 +190,35 @@ func (s *Store) Get(key string) (value string, found bool) {
 }
 
 // Set returns when the change is committed, and so will reach the regions. It works on any member. Nothing has changed
-// after ErrInvalid, holdfast.ErrFull or holdfast.ErrNotProposed. After other errors, the outcome can be unknown.
-func (s *Store) Set(key, value string) error {
+// after ErrInvalid, ErrFenced, lease.ErrNotHeld, holdfast.ErrFull or holdfast.ErrNotProposed. After other errors, the
+// outcome can be unknown.
+func (s *Store) Set(key, value string) error { return s.change(opSet, key, value) }
+
+// Delete removes a key, with the same guarantees as Set.
+func (s *Store) Delete(key string) error { return s.change(opDelete, key, "") }
+
+func (s *Store) change(kind op, key, value string) error {
 	if err := validate(key, value); err != nil {
 		return err
 	}
-	write := holdfast.Write{Key: []byte(key), Value: []byte(value)}
-	return s.change(write, entry{op: opSet, args: [][]byte{write.Key, write.Value}})
+	commit := func(epoch uint64) error { return s.proposeChange(kind, []byte(key), []byte(value), epoch) }
+	if s.lease == nil {
+		return commit(0)
+	}
+	return s.lease.Write(commit)
 }
 
-// Delete removes a key, with the same guarantees as Set.
-func (s *Store) Delete(key string) error {
-	if err := validate(key, ""); err != nil {
-		return err
+// proposeChange applies backpressure before it proposes the entry, because a committed write cannot be refused.
+func (s *Store) proposeChange(kind op, key, value []byte, epoch uint64) (err error) {
+	// The entry needs a time even without regions, because the replication may start before it is committed.
+	v := version.Version{Epoch: epoch, TimeMs: time.Now().UnixMilli(), Writer: s.config.Cluster}
+	if regions := s.fsm.regions(); len(regions) > 0 {
+		write := holdfast.Write{Key: key, Value: value, Clock: v.Encode()}
+		if v.TimeMs, err = s.fsm.plug.CheckAppend([]holdfast.Write{write}, regions); err != nil {
+			return err
+		}
 	}
-	write := holdfast.Write{Kind: holdfast.Delete, Key: []byte(key)}
-	return s.change(write, entry{op: opDelete, args: [][]byte{write.Key}})
-}
-
-// change applies backpressure before it proposes the entry, because a committed write cannot be refused.
-func (s *Store) change(write holdfast.Write, e entry) (err error) {
-	if regions := s.fsm.regions(); len(regions) == 0 {
-		// The entry needs a time all the same, because the replication may start before it is committed.
-		e.timeMs = time.Now().UnixMilli()
-	} else if e.timeMs, err = s.fsm.plug.CheckAppend([]holdfast.Write{write}, regions); err != nil {
-		return err
-	}
-	return s.propose(e)
+	return s.propose(entry{op: kind, timeMs: v.TimeMs, args: [][]byte{key, value, v.Encode()}})
 }
 
 // validate keeps NUL out of the keys, because the markers of a resync begin with it.
@@ -222,7 +242,7 @@ func (s *Store) AddMember(id, raftAddress string) error {
 
 // RemoveMember removes a member that you have stopped. It works on the leader.
 func (s *Store) RemoveMember(id string) error {
-	if err := s.raft.RemoveServer(raft.ServerID(id), 0, timeout).Error(); err != nil || len(s.fsm.regions()) == 0 {
+	if err := s.raft.RemoveServer(raft.ServerID(id), 0, timeout).Error(); err != nil || !s.fsm.isEnabled() {
 		return err
 	}
 	// Holdfast would otherwise count the member for ten more minutes.

@@ -1,4 +1,4 @@
-// Command member runs one member of the key-value store in the region "us".
+// Command member runs one member of the key-value store in any region, or of the failover controller.
 package main
 
 import (
@@ -22,11 +22,11 @@ var (
 	raftAddress = flag.String("raft", "127.0.0.1:9001", "the address for Raft")
 	bootstrap   = flag.Bool("bootstrap", false, "start a new cluster with this member")
 	recovery    = flag.Bool("recover", false, "make this member the only voter after a lost quorum, and exit")
-	cluster     = flag.String("cluster", "raftkv", "the name of the deployment")
-	remote      = flag.String("remote", "", `the URL of the region "eu"; without it, the member has no plug`)
+	layout      kv.Layout
 )
 
 func main() {
+	layout.RegisterFlags(flag.CommandLine)
 	flag.Parse()
 	if err := run(); err != nil {
 		log.Fatal(err)
@@ -44,13 +44,8 @@ func run() error {
 	config := kv.Config{Dir: *dir, Raft: raft.DefaultConfig(), Transport: transport, Bootstrap: *bootstrap}
 	config.Raft.LocalID = raft.ServerID(*httpAddress)
 	config.Raft.LogLevel = "INFO"
-	if *remote != "" {
-		config.Replication = &kv.Replication{
-			Cluster: *cluster,
-			Local:   "us",
-			Remote:  []string{"eu"},
-			Sinks:   map[string]string{"eu": *remote},
-		}
+	if err := layout.Configure(&config); err != nil {
+		return err
 	}
 	// The member exits after a recovery, so that the flag cannot stay in a service's command and split the cluster.
 	if *recovery {

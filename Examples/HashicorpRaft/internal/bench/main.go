@@ -42,7 +42,7 @@ func main() {
 func scaled(count int) int { return int(float64(count) * *scale) }
 
 // withCluster runs one cluster at a time, because an idle one would take processor time from the one being measured.
-func withCluster(plugged, delivers bool, body func(*cluster.Cluster)) {
+func withCluster(plugged, delivers bool, body func(*cluster.OneWay)) {
 	cluster.Run(func(t cluster.Reporter) {
 		flags := []string{fmt.Sprint("-deliver=", delivers)}
 		body(cluster.Start(t, cluster.Options{Program: "testmember", Flags: flags, WithoutPlug: !plugged}))
@@ -60,7 +60,7 @@ func measureRates() {
 	for round := 1; round <= *rounds; round++ {
 		fmt.Fprintf(os.Stderr, "Round %d of %d\n", round, *rounds)
 		for _, plugged := range []bool{round%2 == 0, round%2 != 0} {
-			withCluster(plugged, false, func(c *cluster.Cluster) {
+			withCluster(plugged, false, func(c *cluster.OneWay) {
 				timeWrites(c, 64, scaled(3000)) // to warm up
 				for _, load := range loads {
 					elapsed, used := timeWrites(c, load.callers, load.writes)
@@ -86,7 +86,7 @@ func measureRates() {
 
 // timeWrites includes the work that the plugs do in the background. The elapsed time ends when the leader has queued
 // the writes, and the processor time when all members have.
-func timeWrites(c *cluster.Cluster, callers, writes int) (elapsed, used time.Duration) {
+func timeWrites(c *cluster.OneWay, callers, writes int) (elapsed, used time.Duration) {
 	leader := c.Leader()
 	backlog := 0
 	if !c.WithoutPlug {
@@ -119,7 +119,7 @@ func measureIdle() {
 	fmt.Printf("Three idle members during %v, while the region is up.\n", period)
 	fmt.Println("setup          entries/s  % of a core")
 	for _, plugged := range []bool{false, true} {
-		withCluster(plugged, true, func(c *cluster.Cluster) {
+		withCluster(plugged, true, func(c *cluster.OneWay) {
 			time.Sleep(period / 4) // The work of starting must not count.
 			var before, after struct{ LastIndex float64 }
 			c.OnLeader("GET", "/status", "", &before)
@@ -136,7 +136,7 @@ func measureIdle() {
 func measureMemory() {
 	fmt.Println("Anonymous resident memory of each member in MiB, with 1,000 keys. The C heap is in parentheses.")
 	fmt.Println("  backlog          leader        follower        follower")
-	withCluster(true, false, func(c *cluster.Cluster) {
+	withCluster(true, false, func(c *cluster.OneWay) {
 		step := scaled(10_000)
 		written := 0
 		for _, backlog := range []int{0, 10 * step, 100 * step} {

@@ -14,7 +14,7 @@ import (
 const tick = 10 * time.Millisecond
 
 // processorTime returns the user and system time of all members.
-func processorTime(c *cluster.Cluster) (total time.Duration) {
+func processorTime(c *cluster.OneWay) (total time.Duration) {
 	for _, m := range c.Members {
 		for _, field := range procFields(c, m, "stat", ") ")[11:13] {
 			ticks, err := strconv.Atoi(field)
@@ -26,13 +26,13 @@ func processorTime(c *cluster.Cluster) (total time.Duration) {
 }
 
 // anonymousMiB leaves out the mapped files of BoltDB and LMDB, whose pages the kernel can reclaim.
-func anonymousMiB(c *cluster.Cluster, m *cluster.Member) float64 {
+func anonymousMiB(c *cluster.OneWay, m *cluster.Member) float64 {
 	kib, err := strconv.ParseFloat(procFields(c, m, "status", "RssAnon:")[0], 64)
 	c.Check(err)
 	return kib / 1024
 }
 
-func procFields(c *cluster.Cluster, m *cluster.Member, file, after string) []string {
+func procFields(c *cluster.OneWay, m *cluster.Member, file, after string) []string {
 	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", m.PID(), file))
 	c.Check(err)
 	_, rest, _ := strings.Cut(string(data), after)

@@ -1,16 +1,9 @@
-// Package cluster runs members and a region as processes on loopback, for the demonstration, the long runs and the
-// benchmark.
 package cluster
 
 import (
 	"errors"
 	"fmt"
-	"math/rand"
-	"net"
 	"os"
-	"path/filepath"
-	"strings"
-	"time"
 )
 
 // Options describe the members.
@@ -20,98 +13,51 @@ type Options struct {
 	WithoutPlug bool
 }
 
-// A Cluster has members in the region "us", and the remote region "eu". Use it from one goroutine.
+// A Cluster is one Raft cluster.
 type Cluster struct {
+	*Testbed
 	Options // Changes take effect at a member's next start.
+	Name    string
 	Members []*Member
-	Region  *Process
 
-	t         Reporter
-	dir       string
-	programs  string
-	processes []*Process
-	lastPort  int
+	layout  []string // the flags that give the members a plug
+	queue   string   // the queue that Member.Queue returns
+	created int      // the number of members so far, including the removed ones
 }
 
 // A Member is a process of the key-value store.
 type Member struct {
 	*Process
+	cluster     *Cluster
 	raftAddress string
 }
 
-// Start runs the region and three members. If those have plugs, it starts the replication.
-func Start(t Reporter, options Options) *Cluster {
-	c := &Cluster{Options: options, t: t, programs: os.Getenv("RAFTKV_PROGRAMS")}
-	if c.programs == "" {
-		t.Fatalf("RAFTKV_PROGRAMS must name the directory of the built programs; the script 'run' sets it")
-	}
-	dir, err := os.MkdirTemp("", "raftkv")
-	c.Check(err)
-	c.dir = dir
-	t.Cleanup(c.close)
-	// These ports are below the ephemeral range, so no outgoing connection takes one while its process is down.
-	c.lastPort = 10000 + rand.New(rand.NewSource(time.Now().UnixNano())).Intn(20000)
-	c.Region = c.newProcess("eu")
-	c.StartRegion()
-	c.Form()
-	if !c.WithoutPlug {
-		c.OnLeader("POST", "/replication", "", nil)
-	}
-	return c
+func (b *Testbed) newCluster(name string, options Options) *Cluster {
+	return &Cluster{Testbed: b, Options: options, Name: name}
 }
 
-func (c *Cluster) close() {
-	for _, p := range c.processes {
-		p.Kill()
-	}
-	if c.t.Failed() {
-		const linesShown = 40
-		for _, p := range c.processes {
-			lines := strings.Split(p.Log(), "\n")
-			if len(lines) > linesShown {
-				lines = lines[len(lines)-linesShown:]
-			}
-			c.t.Logf("The log of %s ends with:\n%s", p.Name, strings.Join(lines, "\n"))
-		}
-	}
-	os.RemoveAll(c.dir)
-}
-
-func (c *Cluster) freeAddress() (address string) {
-	c.Await("a free port", func() error {
-		c.lastPort++
-		address = fmt.Sprint("127.0.0.1:", c.lastPort)
-		listener, err := net.Listen("tcp", address)
-		if err != nil {
-			return err
-		}
-		return listener.Close()
-	})
-	return address
-}
-
-func (c *Cluster) newProcess(name string) *Process {
-	p := &Process{Name: name, Address: c.freeAddress(), cluster: c}
-	c.processes = append(c.processes, p)
-	return p
-}
+// raftName is the value of the flag -cluster.
+func (c *Cluster) raftName() string { return "kv-" + c.Name }
 
 func (c *Cluster) newMember() *Member {
-	return &Member{c.newProcess(fmt.Sprint("us-", len(c.processes))), c.freeAddress()}
+	c.created++
+	return &Member{c.newProcess(fmt.Sprint(c.Name, "-", c.created)), c, c.freeAddress()}
 }
-
-// StartRegion starts the remote region with the data that it had.
-func (c *Cluster) StartRegion() { c.Region.start("region", "/epoch", "-db", c.Region.dataPath()) }
 
 // Form replaces any members with three new ones that have a new, empty log.
 func (c *Cluster) Form() {
+	c.bootstrap()
+	c.Add()
+	c.Add()
+}
+
+// bootstrap replaces any members with a single new one, and does not wait for its election.
+func (c *Cluster) bootstrap() {
 	for _, m := range c.Members {
 		m.Wipe()
 	}
 	c.Members = []*Member{c.newMember()}
 	c.Members[0].Start("-bootstrap")
-	c.Add()
-	c.Add()
 }
 
 // Add starts a new member, and makes it a voter.
@@ -145,7 +91,7 @@ func (c *Cluster) Leader() (leader *Member) {
 	c.Await("a leader", func() error {
 		for _, m := range c.Members {
 			var status struct{ Leader string }
-			if m.Do("GET", "/status", "", &status) == nil && status.Leader == m.Address {
+			if m.serving.Load() && m.Do("GET", "/status", "", &status) == nil && status.Leader == m.Address {
 				leader = m
 				return nil
 			}
@@ -161,23 +107,29 @@ func (c *Cluster) OnLeader(method, path, body string, result any) {
 	c.Await(method+" "+path, func() error { return c.Leader().Do(method, path, body, result) })
 }
 
+// Set repeats a write until the cluster has acknowledged it.
+func (c *Cluster) Set(key, value string) { c.OnLeader("PUT", "/keys/"+key, value, nil) }
+
+// Delete repeats a delete until the cluster has acknowledged it.
+func (c *Cluster) Delete(key string) { c.OnLeader("DELETE", "/keys/"+key, "", nil) }
+
 // Start starts the member with the data that it has.
 func (m *Member) Start(flags ...string) {
 	c := m.cluster
-	m.start(c.Program, "/status", append(m.withOwnFlags(flags...), c.Flags...)...)
+	m.start(c.program(c.Program), "/status", append(m.withOwnFlags(flags...), c.Flags...)...)
 }
 
 // Recover makes the stopped member the only voter, with the command that an operator uses.
 func (m *Member) Recover() {
 	c := m.cluster
-	c.run(filepath.Join(c.programs, "member"), m.withOwnFlags("-recover", "-http", m.Address)...)
+	c.run(c.program("member"), m.withOwnFlags("-recover")...)
 }
 
 func (m *Member) withOwnFlags(flags ...string) []string {
 	c := m.cluster
-	flags = append(flags, "-dir", m.dataPath(), "-raft", m.raftAddress)
+	flags = append(flags, "-cluster", c.raftName(), "-dir", m.dataPath(), "-http", m.Address, "-raft", m.raftAddress)
 	if !c.WithoutPlug {
-		flags = append(flags, "-remote", "http://"+c.Region.Address+"/batches")
+		flags = append(flags, c.layout...)
 	}
 	return flags
 }
@@ -203,22 +155,28 @@ func (m *Member) Snapshot() {
 
 // A Queue is the state of one region in Holdfast.
 type Queue struct {
-	Region        string
-	Entries, Dead int
-	NeedsResync   bool
-	LastError     string
+	Region, Role, State string
+	Entries, Dead       int
+	NeedsResync         bool
+	LastError           string
 }
 
-// Queue waits until the member has applied all committed entries, and returns the remote region's queue.
-func (m *Member) Queue() Queue {
-	var health struct{ Regions []Queue }
+// queues waits until the member has applied all committed entries, and returns the queues of its plug.
+func (m *Member) queues() []Queue {
+	var health Health
 	m.Call("look {}", nil)
 	m.Call("health {}", &health)
-	for _, queue := range health.Regions {
-		if queue.Region == m.cluster.Region.Name {
+	return health.Regions
+}
+
+// Queue returns the member's current queue for the remote region, or for the controller.
+func (m *Member) Queue() Queue {
+	queues := m.queues()
+	for _, queue := range queues {
+		if queue.Region == m.cluster.queue {
 			return queue
 		}
 	}
-	m.cluster.t.Fatalf("%s does not know the remote region: %+v", m.Name, health)
+	m.cluster.t.Fatalf("%s has no queue %q: %+v", m.Name, m.cluster.queue, queues)
 	return Queue{}
 }

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -18,24 +19,25 @@ import (
 type Process struct {
 	Name    string
 	Address string
-	cluster *Cluster
+	testbed *Testbed
 	command *exec.Cmd // nil while the process is meant to be down
 	exited  chan struct{}
+	serving atomic.Bool // what a load balancer's health check would find
 }
 
-func (p *Process) dataPath() string { return filepath.Join(p.cluster.dir, p.Name) }
+func (p *Process) dataPath() string { return filepath.Join(p.testbed.dir, p.Name) }
 
 func (p *Process) start(program, readyPath string, args ...string) {
-	c := p.cluster
+	b := p.testbed
 	output, err := os.OpenFile(p.dataPath()+".log", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	c.Check(err)
+	b.Check(err)
 	defer output.Close()
-	command := exec.Command(filepath.Join(c.programs, program), append(args, "-http", p.Address)...)
+	command := exec.Command(program, args...)
 	command.Env = append(os.Environ(), "no_proxy=127.0.0.1")
 	command.Stdout = output
 	command.Stderr = output
 	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	c.Check(command.Start())
+	b.Check(command.Start())
 	exited := make(chan struct{})
 	go func() {
 		command.Wait()
@@ -43,27 +45,40 @@ func (p *Process) start(program, readyPath string, args ...string) {
 	}()
 	p.command = command
 	p.exited = exited
-	c.Await(p.Name+" to start", func() error { return p.Do("GET", readyPath, "", nil) })
+	b.Await(p.Name+" to start", func() error { return p.Do("GET", readyPath, "", nil) })
+	p.serving.Store(true)
 }
 
 // run waits for a command, and requires that it succeeds.
-func (c *Cluster) run(program string, args ...string) {
+func (b *Testbed) run(program string, args ...string) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	command := exec.CommandContext(ctx, program, args...)
 	if output, err := command.CombinedOutput(); err != nil {
-		c.t.Fatalf("%v has ended with %v:\n%s", command, err, output)
+		b.t.Fatalf("%v has ended with %v:\n%s", command, err, output)
 	}
 }
 
 // PID identifies the running process.
 func (p *Process) PID() int { return p.command.Process.Pid }
 
-// Signal sends a signal to the running process.
-func (p *Process) Signal(signal os.Signal) { p.cluster.Check(p.command.Process.Signal(signal)) }
+func (p *Process) signal(signal os.Signal) { p.testbed.Check(p.command.Process.Signal(signal)) }
+
+// Freeze suspends the process, as the pause of a virtual machine would.
+func (p *Process) Freeze() {
+	p.serving.Store(false)
+	p.signal(syscall.SIGSTOP)
+}
+
+// Thaw lets a frozen process continue.
+func (p *Process) Thaw() {
+	p.signal(syscall.SIGCONT)
+	p.serving.Store(true)
+}
 
 // Kill ends the process with SIGKILL, if it runs.
 func (p *Process) Kill() {
+	p.serving.Store(false)
 	if p.command != nil {
 		p.command.Process.Kill()
 		<-p.exited
@@ -73,14 +88,15 @@ func (p *Process) Kill() {
 
 // Stop sends SIGTERM, and requires a clean exit.
 func (p *Process) Stop() {
-	p.Signal(syscall.SIGTERM)
+	p.serving.Store(false)
+	p.signal(syscall.SIGTERM)
 	select {
 	case <-p.exited:
 	case <-time.After(patience):
-		p.cluster.t.Fatalf("%s does not stop", p.Name)
+		p.testbed.t.Fatalf("%s does not stop", p.Name)
 	}
 	if !p.command.ProcessState.Success() {
-		p.cluster.Check(p.crash())
+		p.testbed.Check(p.crash())
 	}
 	p.command = nil
 }
@@ -88,7 +104,7 @@ func (p *Process) Stop() {
 // Wipe kills the process, and deletes its data.
 func (p *Process) Wipe() {
 	p.Kill()
-	p.cluster.Check(os.RemoveAll(p.dataPath()))
+	p.testbed.Check(os.RemoveAll(p.dataPath()))
 }
 
 func (p *Process) crash() error {
@@ -147,8 +163,8 @@ func (p *Process) Do(method, path, body string, result any) error {
 	}
 }
 
-// Values returns the keys that a member or the region has now.
+// Values returns the keys that a member has now.
 func (p *Process) Values() (values map[string]string) {
-	p.cluster.Check(p.Do("GET", "/keys", "", &values))
+	p.testbed.Check(p.Do("GET", "/keys", "", &values))
 	return values
 }

@@ -56,26 +56,26 @@ func (r *commandReporter) Fatalf(format string, args ...any) {
 const patience = 3 * time.Minute
 
 // Await repeats attempt until it returns nil. It fails at once if a process has crashed.
-func (c *Cluster) Await(what string, attempt func() error) {
-	c.t.Helper()
+func (b *Testbed) Await(what string, attempt func() error) {
+	b.t.Helper()
 	for deadline := time.Now().Add(patience); ; time.Sleep(100 * time.Millisecond) {
-		for _, p := range c.processes {
-			c.Check(p.crash())
+		for _, p := range b.processes {
+			b.Check(p.crash())
 		}
 		err := attempt()
 		if err == nil {
 			return
 		}
 		if time.Now().After(deadline) {
-			c.t.Fatalf("timed out waiting for %s: %v", what, err)
+			b.t.Fatalf("timed out waiting for %s: %v", what, err)
 		}
 	}
 }
 
 // Check fails the run unless err is nil.
-func (c *Cluster) Check(err error) {
-	c.t.Helper()
+func (b *Testbed) Check(err error) {
+	b.t.Helper()
 	if err != nil {
-		c.t.Fatalf("%v", err)
+		b.t.Fatalf("%v", err)
 	}
 }

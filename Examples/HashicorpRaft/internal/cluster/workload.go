@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -30,17 +32,22 @@ type Workload struct {
 }
 
 // An outcome has the values with which a key may end. They differ if its last write failed.
-type outcome struct{ acknowledged, attempted string }
+type outcome struct {
+	acknowledged, attempted string
+	sent, answered          time.Time // of the last write; answered is zero if it failed
+}
 
 // Write starts a workload on the current members. Its keys begin with prefix.
-func (c *Cluster) Write(prefix string) *Workload {
+func (c *Cluster) Write(prefix string) *Workload { return c.write(prefix, 4, 25*time.Millisecond) }
+
+func (c *Cluster) write(prefix string, writers int, interval time.Duration) *Workload {
 	w := &Workload{cluster: c, members: c.Members, Prefix: prefix, outcomes: map[string]outcome{}}
-	for i := 0; i < 4; i++ {
+	for i := 0; i < writers; i++ {
 		w.writers.Add(1)
 		go func() {
 			defer w.writers.Done()
 			// The pace leaves processor time for the members, and keeps a writer from spinning during an election.
-			pace := time.NewTicker(25 * time.Millisecond)
+			pace := time.NewTicker(interval)
 			defer pace.Stop()
 			for ; !w.stopped.Load(); <-pace.C {
 				w.writeKey(int(w.keys.Add(1)))
@@ -62,11 +69,20 @@ func (w *Workload) writeKey(number int) {
 			method = "DELETE"
 		}
 		result.attempted = value
+		result.sent = time.Now()
 		if err = w.members[(number+step)%len(w.members)].Do(method, "/keys/"+key, value, nil); err != nil {
 			break
 		}
 		result.acknowledged = value
 		w.acknowledged.Add(1)
+	}
+	if err == nil {
+		result.answered = time.Now()
+	}
+	// A region without the lease has changed nothing, so the key must keep its last acknowledged value.
+	var status *StatusError
+	if errors.As(err, &status) && status.Code == http.StatusConflict {
+		result.attempted = result.acknowledged
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -3,7 +3,6 @@ package longruns
 import (
 	"fmt"
 	"net/http"
-	"syscall"
 	"testing"
 
 	"example.com/raftkv/internal/cluster"
@@ -22,11 +21,11 @@ func TestARollbackDuringDeliveriesLosesNoLaterWrite(t *testing.T) {
 		diverge(c)
 		path := restorePath(c)
 		// The frozen region responds to a batch from before the rollback when the queue has new writes.
-		c.Region.Signal(syscall.SIGSTOP)
+		c.Region.Freeze()
 		undone.Advance(burst)
 		c.OnLeader("POST", path, backup, nil)
 		later := c.Write(fmt.Sprint("later", round)).Advance(3 * burst)
-		c.Region.Signal(syscall.SIGCONT)
+		c.Region.Thaw()
 		later.Advance(burst)
 		restartAll(c)
 		undone.Stop()
@@ -74,16 +73,16 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 	c.Verify(w)
 }
 
-func takeBackup(c *cluster.Cluster) (backup string) {
-	c.OnLeader("PUT", "/keys/restored", "value", nil)
+func takeBackup(c *cluster.OneWay) (backup string) {
+	c.Set("restored", "value")
 	c.OnLeader("GET", "/backup", "", &backup)
 	return backup
 }
 
 // diverge gives the region changes that only a resync can undo.
-func diverge(c *cluster.Cluster) {
-	c.OnLeader("DELETE", "/keys/restored", "", nil)
-	c.OnLeader("PUT", "/keys/surplus", "value", nil)
+func diverge(c *cluster.OneWay) {
+	c.Delete("restored")
+	c.Set("surplus", "value")
 	c.Await("a delivery", func() error {
 		if values := c.Region.Values(); values["surplus"] == "" {
 			return fmt.Errorf("the write is not among the region's %d keys", len(values))
@@ -92,13 +91,11 @@ func diverge(c *cluster.Cluster) {
 	})
 }
 
-func restorePath(c *cluster.Cluster) string {
-	var epoch uint64
-	c.Check(c.Region.Do("GET", "/epoch", "", &epoch))
-	return fmt.Sprint("/restore?epoch=", epoch)
+func restorePath(c *cluster.OneWay) string {
+	return fmt.Sprint("/restore?epoch=", c.RegionEpoch())
 }
 
-func verifyRestored(t *testing.T, c *cluster.Cluster, kept, later *cluster.Workload) {
+func verifyRestored(t *testing.T, c *cluster.OneWay, kept, later *cluster.Workload) {
 	t.Helper()
 	// The writes must arrive before the resync, which would hide their loss.
 	c.Drain()

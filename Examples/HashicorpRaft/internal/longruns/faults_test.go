@@ -65,7 +65,7 @@ func TestPartitionsLoseNoWrite(t *testing.T) {
 		c.Check(m.Do("POST", "/test/cut", "", nil))
 		w.Advance(burst)
 		key := fmt.Sprint("cut-", round)
-		c.OnLeader("PUT", "/keys/"+key, "value", nil)
+		c.Set(key, "value")
 		c.Await("deliveries during the partition", func() error {
 			if c.Region.Values()[key] == "" {
 				return fmt.Errorf("the region lacks %s", key)
@@ -96,7 +96,7 @@ func TestContendedKeysEndWithTheSameValue(t *testing.T) {
 }
 
 // contend lets seven callers set a key while another deletes it.
-func contend(c *cluster.Cluster, path string) error {
+func contend(c *cluster.OneWay, path string) error {
 	var callers sync.WaitGroup
 	var failures atomic.Int64
 	for i := 0; i < 8; i++ {
@@ -152,7 +152,7 @@ func TestAFullQueueRefusesNewWritesAndKeepsCommittedOnes(t *testing.T) {
 }
 
 // writeUntilRefused returns the number of acknowledged writes, each of which has its own key.
-func writeUntilRefused(c *cluster.Cluster, prefix string) int64 {
+func writeUntilRefused(c *cluster.OneWay, prefix string) int64 {
 	var callers sync.WaitGroup
 	var keys, acknowledged atomic.Int64
 	for i := 0; i < 16; i++ {

@@ -50,21 +50,21 @@ func TestTheRegionAppliesEveryWriteAfterAllVolumesAreRestored(t *testing.T) {
 }
 
 // writeToAllMembers returns when every member has the writes, so that any of them can be the survivor.
-func writeToAllMembers(c *cluster.Cluster, round int) *cluster.Workload {
-	c.OnLeader("PUT", "/keys/restored", "value", nil)
+func writeToAllMembers(c *cluster.OneWay, round int) *cluster.Workload {
+	c.Set("restored", "value")
 	w := c.Write(fmt.Sprint("kept", round)).Advance(burst).Stop()
 	c.Verify(w)
 	return w
 }
 
 // writeToBeLost makes the region record identities that the cluster will not remember.
-func writeToBeLost(c *cluster.Cluster, round int) {
+func writeToBeLost(c *cluster.OneWay, round int) {
 	c.Write(fmt.Sprint("lost", round)).Advance(burst).Stop()
 	diverge(c)
 }
 
 // verifyNewWritesArrive must run before the resync, which would hide the loss of a write.
-func verifyNewWritesArrive(t *testing.T, c *cluster.Cluster, round int) {
+func verifyNewWritesArrive(t *testing.T, c *cluster.OneWay, round int) {
 	t.Helper()
 	// A write that is committed before any plug has opened a session can still get the identity of a lost one.
 	c.Await("a plug that leads", func() error {
@@ -80,7 +80,7 @@ func verifyNewWritesArrive(t *testing.T, c *cluster.Cluster, round int) {
 	var keys []string
 	for i := 0; i < burst; i++ {
 		keys = append(keys, fmt.Sprint("new", round, "-", i))
-		c.OnLeader("PUT", "/keys/"+keys[i], "value", nil)
+		c.Set(keys[i], "value")
 	}
 	c.Drain()
 	values := c.Region.Values()
@@ -95,7 +95,7 @@ func verifyNewWritesArrive(t *testing.T, c *cluster.Cluster, round int) {
 	}
 }
 
-func verifyResyncUndoesLostWrites(t *testing.T, c *cluster.Cluster, kept *cluster.Workload) {
+func verifyResyncUndoesLostWrites(t *testing.T, c *cluster.OneWay, kept *cluster.Workload) {
 	t.Helper()
 	// The cluster cannot know what it has lost, so the resync must work without a mark.
 	if c.Leader().Queue().NeedsResync {

@@ -1,4 +1,4 @@
-// Package longruns injects faults into real processes, and then checks the keys of both regions.
+// Package longruns injects faults into real processes, and then checks the keys of all regions.
 package longruns
 
 import (
@@ -16,10 +16,16 @@ const burst = 100
 
 var testMembers = cluster.Options{Program: "testmember", Flags: []string{"-trailing=32"}}
 
-func start(t *testing.T, options cluster.Options) *cluster.Cluster {
+// prepare lets the tests run in parallel, because they mostly wait for elections and timeouts.
+func prepare(t *testing.T) {
 	if os.Getenv("RAFTKV_PROGRAMS") == "" {
 		t.Skip("this test needs the built programs; use './run long'")
 	}
+	t.Parallel()
+}
+
+func start(t *testing.T, options cluster.Options) *cluster.OneWay {
+	prepare(t)
 	return cluster.Start(t, options)
 }
 
@@ -38,7 +44,7 @@ func setting(t *testing.T, name string, fallback int) int {
 func rounds(t *testing.T) int { return setting(t, "HOLDFAST_RAFT_ROUNDS", 2) }
 
 // victim returns the leader in even rounds, and otherwise a follower that the seed selects.
-func victim(t *testing.T, c *cluster.Cluster, round int) *cluster.Member {
+func victim(t *testing.T, c *cluster.OneWay, round int) *cluster.Member {
 	seed := setting(t, "HOLDFAST_SEED", 0)
 	m := c.Leader()
 	if round%2 == 1 {
@@ -49,10 +55,10 @@ func victim(t *testing.T, c *cluster.Cluster, round int) *cluster.Member {
 	return m
 }
 
-func restartAll(c *cluster.Cluster) { restartAllAfter(c, func(*cluster.Member) {}) }
+func restartAll(c *cluster.OneWay) { restartAllAfter(c, func(*cluster.Member) {}) }
 
 // restartAllAfter kills all members, calls prepare for each of them while none runs, and starts them again.
-func restartAllAfter(c *cluster.Cluster, prepare func(*cluster.Member)) {
+func restartAllAfter(c *cluster.OneWay, prepare func(*cluster.Member)) {
 	for _, m := range c.Members {
 		m.Kill()
 	}
@@ -70,7 +76,7 @@ func hasStatus(err error, code int) bool {
 }
 
 // awaitRefusal repeats a request through elections, until it fails with the given status.
-func awaitRefusal(t *testing.T, c *cluster.Cluster, code int, request func() error) {
+func awaitRefusal(t *testing.T, c *cluster.OneWay, code int, request func() error) {
 	t.Helper()
 	c.Await("a refusal", func() error {
 		err := request()

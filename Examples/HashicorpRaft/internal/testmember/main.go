@@ -21,8 +21,9 @@ func main() {
 	flag.Uint64Var(&config.Raft.TrailingLogs, "trailing", config.Raft.TrailingLogs, "entries kept after a snapshot")
 	httpAddress := flag.String("http", "127.0.0.1:8001", "the address of the API")
 	raftAddress := flag.String("raft", "127.0.0.1:9001", "the address for Raft")
-	remote := flag.String("remote", "", `the URL of the region "eu"; without it, the member has no plug`)
 	deliver := flag.Bool("deliver", true, "deliver the queue")
+	var layout kv.Layout
+	layout.RegisterFlags(flag.CommandLine)
 	flag.Parse()
 
 	listener, err := net.Listen("tcp", *raftAddress)
@@ -33,11 +34,11 @@ func main() {
 	config.Transport = raft.NewNetworkTransport(network, 3, 10*time.Second, os.Stderr)
 	config.Raft.LocalID = raft.ServerID(*httpAddress)
 	config.Raft.LogLevel = "INFO"
-	if *remote != "" {
-		config.Replication = &kv.Replication{Cluster: "raftkv", Local: "us", Remote: []string{"eu"}}
-		if *deliver {
-			config.Replication.Sinks = map[string]string{"eu": *remote}
-		}
+	if err := layout.Configure(&config); err != nil {
+		log.Fatal(err)
+	}
+	if config.Replication != nil && !*deliver {
+		config.Replication.Sinks = nil
 	}
 	store, err := kv.Open(config)
 	if err != nil {

@@ -1,0 +1,76 @@
+package kv
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+
+	"example.com/raftkv/holdfast"
+)
+
+// leaseMs is the controller's first lease duration. Without leases, a failover would not wait for the old primary.
+const leaseMs = 3000
+
+func (s *Store) isController() bool {
+	return s.config.Replication != nil && s.config.Replication.IsController
+}
+
+// routeController serves the two routes of holdfast-node that a region needs, so either can be its controller.
+//
+// A region's own cluster does not serve them. Its plug knows nothing of the other regions' plugs, so each region would
+// grant itself a lease.
+func (s *Store) routeController(w http.ResponseWriter, r *http.Request) error {
+	switch r.Method + " " + r.URL.Path {
+	case "POST /lead":
+		return s.serveLease(w, r)
+	case "POST /append":
+		return s.serveAppend(w, r)
+	default:
+		http.NotFound(w, r)
+		return nil
+	}
+}
+
+func (s *Store) serveLease(w http.ResponseWriter, r *http.Request) error {
+	query := r.URL.Query()
+	fields := holdfast.Fields{"region": query.Get("region")}
+	for _, name := range []string{"process", "drained"} {
+		if !query.Has(name) {
+			continue
+		}
+		number, err := strconv.ParseUint(query.Get(name), 10, 64)
+		if err != nil {
+			return fmt.Errorf("%w: %s must be a number", ErrInvalid, name)
+		}
+		fields[name] = number
+	}
+	var grant json.RawMessage
+	if err := s.fsm.plug.Call("lease", fields, &grant); err != nil {
+		return err
+	}
+	w.Write(grant)
+	return nil
+}
+
+// serveAppend queues a batch from a region's outbox. The writes keep their identities, so the queues skip a repeated
+// batch. The request names no epoch, because the late writes of a demoted primary must be accepted.
+func (s *Store) serveAppend(w http.ResponseWriter, r *http.Request) error {
+	lines, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBodyBytes))
+	if err != nil {
+		return err
+	}
+	if r.Header.Get("Holdfast-Probe") != "" {
+		if !s.hasQuorum() {
+			return errNoQuorum
+		}
+		return nil
+	}
+	header, err := json.Marshal(holdfast.Fields{"regions": r.URL.Query()["region"]})
+	if err != nil {
+		return err
+	}
+	_, err = s.fsm.plug.CallRaw(fmt.Sprintf("append %s\n%s", header, lines))
+	return err
+}
