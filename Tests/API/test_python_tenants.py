@@ -1,5 +1,6 @@
 """holdfast.Receiver on PostgreSQL without `tenant_scope`: the tenant that each entry gets, and its round trips."""
 
+import functools
 import inspect
 import itertools
 from collections.abc import Callable
@@ -157,6 +158,19 @@ class InferredScopeTest(TenantCase):
         self.send(app, "USE acme, public", INSERT)
         self.assertEqual(self.take_rows(), [1, 0, 0])
 
+    def test_a_cached_tenant_stays_if_a_tracing_agent_has_wrapped_the_cursor_class(self) -> None:
+        class Proxy(functools.partial):
+            """Like Datadog's, it is no class, but it can be called, and can be a base in a class statement."""
+
+            def __mro_entries__(self, bases: object) -> tuple[type]:
+                return (psycopg.cursor.Cursor,)
+
+        self.enterContext(mock.patch("psycopg.Cursor", Proxy(psycopg.Cursor)))
+        # The subclass may be cached from another test.
+        holdfast._tenant_inference.cursors._observed_subclass.cache_clear()
+        self.send(self.receiver(self.connect, self.cached("{}, public")), "acme", "acme")
+        self.assertEqual(self.take_rows(), [2, 0, 0])
+
     def test_a_tenant_whose_scope_is_in_doubt_ends_with_its_entry(self) -> None:
         local, lasting = "SET LOCAL search_path = acme", "SET search_path = beta"
         for body, selection in [
@@ -223,6 +237,8 @@ class InferredScopeTest(TenantCase):
         def connect(**options: Any) -> Callable[[], Any]:
             return lambda: psycopg.connect(self.database, **options)
 
+        if type(self.observer.cursor()) is not psycopg.Cursor:
+            self.skipTest("A tracing agent rejects some of these statements itself.")
         insert = "INSERT INTO users VALUES (set_config('app.name', %s, true))"
         composed = psycopg.sql.SQL("INSERT INTO users VALUES ({})").format("José")
         for source, run in [
@@ -246,8 +262,9 @@ class InferredScopeTest(TenantCase):
                 files = [method.__code__.co_filename for method in vars(each).values() if inspect.isfunction(method)]
                 self.assertFalse([file for file in files if file.startswith(holdfast.__path__[0])], name)
         with self.connect() as connection:
+            factory = connection.cursor_factory
             self.send(self.receiver(connection), INSERT)
-            self.assertIs(connection.cursor_factory, psycopg.Cursor)
+            self.assertIs(connection.cursor_factory, factory)
 
     def test_a_cached_tenant_that_a_function_selects_stays(self) -> None:
         body = "$$BEGIN EXECUTE 'SET search_path = acme, public';END$$"

@@ -6,7 +6,6 @@ A cursor whose class the application chooses explicitly is not observed.
 import contextlib
 import functools
 import re
-import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -49,12 +48,14 @@ def _connection_id(cursor: Any) -> int:
 @functools.lru_cache(maxsize=32)
 def _observed_subclass(base: type) -> type | None:
     """Returns None if the class does not allow subclasses."""
-    psycopg = sys.modules.get("psycopg")
+    # Datadog replaces `psycopg.Cursor` with a proxy, which `type` refuses as a base. The MRO has the real classes.
+    real, *ancestors = base.__mro__
+    driver_class = next((each for each in ancestors if (each.__module__, each.__name__) == ("psycopg", "Cursor")), None)
     with contextlib.suppress(Exception):
-        if psycopg and base is not psycopg.Cursor and issubclass(base, psycopg.Cursor):
+        if driver_class:
             # Below the application's class, the observer also sees the statements that this class adds or rewrites.
-            return type(base.__name__, (base, _with_observer(psycopg.Cursor)), {})
-        return _with_observer(base)
+            return type(real.__name__, (real, _with_observer(driver_class)), {})
+        return _with_observer(real)
     return None
 
 
