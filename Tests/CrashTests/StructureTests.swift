@@ -103,7 +103,7 @@ struct StructureJudge {
     /// Whether all reads and changes succeeded.
     var isWhole: Bool {
         let said = before.values + changes.map(\.said) + stages.flatMap(\.values)
-        return changes.count == 8 && stages.count == 9 && before.count > 80 && said.allSatisfy { $0.hasPrefix("ok") }
+        return changes.count == 17 && stages.count == 18 && before.count > 80 && said.allSatisfy { $0.hasPrefix("ok") }
     }
 
     /// The errors in the output for an image.
@@ -121,8 +121,7 @@ struct StructureJudge {
                 wanted = made < changes.count ? changes[made].said : nil
                 if said == "told" { isRefused = true } else { made += 1 }
             } else if name.hasPrefix("stage ") {
-                // The state must be the one after the changes that succeeded, or after one more that has not reported
-                // its success.
+                // The state must be the one after the changes that succeeded.
                 wanted = stages[made][String(name.dropFirst(7 + "\(made)".count))]
             }
             if said != "told", said != wanted { faults.append("\(line), and not \(wanted ?? "anything")") }

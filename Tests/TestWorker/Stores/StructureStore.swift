@@ -106,73 +106,75 @@ enum StructureStore {
         }
     }
 
+    typealias Change = (name: String, body: @Sendable (String) async throws(HoldfastError) -> String)
+
     /// The changes that a service makes, one after another, each of which opens the store again, and their results.
-    static let changes: [(name: String, body: @Sendable (String) async throws(HoldfastError) -> String)] = [
-        ("open", { (path) throws(HoldfastError) in try await control(path) { _ in "" } }),
-        ("append again", appendAgain), ("append", appendNew), ("acknowledge", acknowledge), ("drain", drain),
-        ("park", parkSome), ("retry", retry), ("pause", pause),
-    ]
+    ///
+    /// Each change is one transaction, so a change that is refused must leave the store as it was.
+    static let changes: [Change] = [
+        [("open", open)], each(of: watched, "append again", appendAgain),
+        each(of: watched + ["ap"], "append", appendNew),
+        each(of: watched, "acknowledge", acknowledge), each(of: watched, "drain", drain),
+        each(of: watched, "park", parkSome), each(of: watched, "retry", retry),
+        each(of: watched + ["ap"], "pause", pause),
+    ].flatMap { (changes: [Change]) in changes }
 
-    private static func appendAgain(_ path: String) async throws(HoldfastError) -> String {
-        try await control(path) { (controller) throws(HoldfastError) in
-            var said = ""
-            for region in watched {
-                let known = [1, 2, 3, 5, 250, 251, 256, 260, 9001, 9002, 9005].map { odd($0) }
-                let receipt = try await controller.append(known, to: region)
-                said += "\(receipt.positions) \(receipt.duplicates) "
-            }
-            return said
+    private static func open(_ path: String) async throws(HoldfastError) -> String {
+        try await control(path) { _ in "" }
+    }
+
+    private static func parkSome(_ region: RegionID, _ path: String) async throws(HoldfastError) -> String {
+        try await park(region, max: 5, at: path)
+    }
+
+    private static func each(
+        of regions: [RegionID],
+        _ name: String,
+        _ body: @escaping @Sendable (RegionID, String) async throws(HoldfastError) -> String
+    ) -> [Change] {
+        regions.map { region in
+            ("\(name) \(region)", { (path) async throws(HoldfastError) in try await body(region, path) })
         }
     }
 
-    private static func appendNew(_ path: String) async throws(HoldfastError) -> String {
+    private static func appendAgain(_ region: RegionID, _ path: String) async throws(HoldfastError) -> String {
         try await control(path) { (controller) throws(HoldfastError) in
-            var said = ""
-            for region in watched + ["ap"] {
-                let receipt = try await controller.append([odd(20_001), odd(20_002)], to: region)
-                said += "\(receipt.positions) \(receipt.duplicates) \(receipt.dropped) "
-            }
-            return said
+            let known = [1, 2, 3, 5, 250, 251, 256, 260, 9001, 9002, 9005].map { odd($0) }
+            let receipt = try await controller.append(known, to: region)
+            return "\(receipt.positions) \(receipt.duplicates)"
         }
     }
 
-    private static func acknowledge(_ path: String) async throws(HoldfastError) -> String {
+    private static func appendNew(_ region: RegionID, _ path: String) async throws(HoldfastError) -> String {
         try await control(path) { (controller) throws(HoldfastError) in
-            var said = ""
-            for region in watched {
-                let head = try await controller.statistics().first { $0.region == region }?.headPosition ?? 0
-                try await controller.acknowledge(region, through: head)
-                said += "\(head) "
-            }
-            return said
+            let receipt = try await controller.append([odd(20_001), odd(20_002)], to: region)
+            return "\(receipt.positions) \(receipt.duplicates) \(receipt.dropped)"
         }
     }
 
-    private static func drain(_ path: String) async throws(HoldfastError) -> String {
+    private static func acknowledge(_ region: RegionID, _ path: String) async throws(HoldfastError) -> String {
         try await control(path) { (controller) throws(HoldfastError) in
-            var said = ""
-            for region in watched { said += "\(try await controller.drain(region, max: 3).entries.map(\.write))" }
-            return said
+            let head = try await controller.statistics().first { $0.region == region }?.headPosition ?? 0
+            try await controller.acknowledge(region, through: head)
+            return "\(head)"
         }
     }
 
-    private static func parkSome(_ path: String) async throws(HoldfastError) -> String {
-        var said = ""
-        for region in watched { said += try await park(region, max: 5, at: path) + " " }
-        return said
-    }
-
-    private static func retry(_ path: String) async throws(HoldfastError) -> String {
+    private static func drain(_ region: RegionID, _ path: String) async throws(HoldfastError) -> String {
         try await control(path) { (controller) throws(HoldfastError) in
-            var said = ""
-            for region in watched { said += "\(try await controller.retryDeadLetters(region)) " }
-            return said
+            "\(try await controller.drain(region, max: 3).entries.map(\.write))"
         }
     }
 
-    private static func pause(_ path: String) async throws(HoldfastError) -> String {
+    private static func retry(_ region: RegionID, _ path: String) async throws(HoldfastError) -> String {
         try await control(path) { (controller) throws(HoldfastError) in
-            for region in controller.configuration.regions { try await controller.pause(region, reason: "again") }
+            "\(try await controller.retryDeadLetters(region))"
+        }
+    }
+
+    private static func pause(_ region: RegionID, _ path: String) async throws(HoldfastError) -> String {
+        try await control(path) { (controller) throws(HoldfastError) in
+            try await controller.pause(region, reason: "again")
             return "\(try await controller.statistics().count)"
         }
     }
