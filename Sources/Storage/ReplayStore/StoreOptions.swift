@@ -5,7 +5,7 @@ public import Logging
 
 /// The options for opening a store.
 ///
-/// A process can open more than 1,000 stores, for example one per tenant. The stores then compete for three system
+/// A process can open more than 1,000 stores, for example one per tenant. The stores then compete for two system
 /// resources.
 ///
 /// **Address space.** ``mapSizeBytes`` explains how the stores' memory maps share it. When a store has filled its map,
@@ -13,10 +13,6 @@ public import Logging
 ///
 /// **File descriptors.** A store uses at least 11, and a few more for its journal, so the usual limit of 1,024 is
 /// enough for fewer than 90 stores. Raise it with `ulimit -n`, or with `LimitNOFILE=` under systemd.
-///
-/// **inotify instances.** A store with a journal uses one instance to detect that another program is copying its files.
-/// Stores beyond `fs.inotify.max_user_instances`, which is often 128, cannot detect this, so a file copy made while
-/// they are in use is not protected. Raise that limit, or use `holdfast backup`.
 public struct StoreOptions: Sendable {
     /// The zstd compression level for blocks, from 1 to 9, or 0 for no compression; 1 by default.
     ///

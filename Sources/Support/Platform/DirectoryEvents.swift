@@ -3,7 +3,9 @@
 private import Glibc
 
 /// Uses inotify to report when any process opens or closes a directory or one of its files.
-package struct DirectoryEvents: Sendable {
+///
+/// All watchers of a process share one inotify instance, because a user often has only 128.
+package final class DirectoryEvents: Sendable {
     /// An open or close event.
     package struct Event: Sendable, Hashable {
         /// The name of the file; empty for the directory itself.
@@ -16,29 +18,109 @@ package struct DirectoryEvents: Sendable {
         }
     }
 
-    private let file: File
-    private let watch: CInt
+    /// The instance of this process; nil while nothing is watched.
+    private static let shared = Lock<Inotify?>(nil)
+
+    private let number: Int
+    private let process = getpid()
 
     /// Begins to watch a directory; returns nil if the system does not allow another watch.
     ///
-    /// Removing the watch takes the kernel a few milliseconds.
+    /// Releasing the last watcher of a process takes the kernel a few milliseconds.
     ///
     /// `counted`: The name of a file for which every open and close is reported, even consecutive identical ones.
     package init?(_ directory: String, counting counted: String) {
-        let descriptor = inotify_init1(CInt(IN_NONBLOCK | IN_CLOEXEC))
-        guard descriptor >= 0 else { return nil }
-        file = File(adopting: descriptor, path: directory)
-        // Without the last flag, the events of a replaced file would still appear under its name.
-        let mask = UInt32(IN_OPEN | IN_CLOSE | IN_EXCL_UNLINK)
-        watch = unsafe inotify_add_watch(descriptor, directory, mask)
-        // The kernel coalesces consecutive identical events. A second watch, on the `counted` file itself, puts its own
-        // events between those of the directory's watch, which prevents that.
-        guard watch >= 0, unsafe inotify_add_watch(descriptor, "\(directory)/\(counted)", mask) >= 0 else { return nil }
+        let number = Self.shared.withLock { shared in
+            // The child of a fork must not take the events of its parent.
+            if shared?.process != getpid() { shared = Inotify() }
+            defer { if shared?.isUnused == true { shared = nil } }
+            return shared?.addWatcher(of: directory, counting: counted)
+        }
+        guard let number else { return nil }
+        self.number = number
     }
 
-    /// The events since the last call, in order; nil if the kernel has dropped some, because there were too many.
-    package func read() -> [Event]? {
-        var events: [Event] = []
+    deinit {
+        guard process == getpid() else { return }
+        // Close the instance outside the lock, because that is slow.
+        _ = Self.shared.withLock { shared in
+            shared?.removeWatcher(number)
+            return shared?.isUnused == true ? shared.take() : nil
+        }
+    }
+
+    /// The events since the last call, in order; nil if some were dropped, because there were too many.
+    package func read() -> [Event]? { Self.shared.withLock { $0?.takeEvents(of: number) } }
+}
+
+/// An inotify instance, which distributes its events to its watchers.
+private struct Inotify: Sendable {
+    private struct Watcher: Sendable {
+        let directory: CInt
+        let counted: CInt
+        /// The events that the watcher has not read yet; nil if some were dropped.
+        var events: [DirectoryEvents.Event]? = []
+    }
+
+    /// The kernel's default limit on the events of an instance.
+    private static let eventsMax = 16_384
+
+    let process = getpid()
+    private let file: File
+    private var watchers: [Int: Watcher] = [:]
+    private var lastNumber = 0
+
+    init?() {
+        let descriptor = inotify_init1(CInt(IN_NONBLOCK | IN_CLOEXEC))
+        guard descriptor >= 0 else { return nil }
+        file = File(adopting: descriptor, path: "inotify")
+    }
+
+    var isUnused: Bool { watchers.isEmpty }
+
+    mutating func addWatcher(of directory: String, counting counted: String) -> Int? {
+        // Without the last flag, the events of a replaced file would still appear under its name.
+        let mask = UInt32(IN_OPEN | IN_CLOSE | IN_EXCL_UNLINK)
+        // The kernel coalesces consecutive identical events. A second watch, on the `counted` file itself, puts its own
+        // events between those of the directory's watch, which prevents that.
+        let watcher = Watcher(
+            directory: unsafe inotify_add_watch(file.descriptor, directory, mask),
+            counted: unsafe inotify_add_watch(file.descriptor, "\(directory)/\(counted)", mask)
+        )
+        lastNumber += 1
+        watchers[lastNumber] = watcher
+        guard watcher.directory < 0 || watcher.counted < 0 else { return lastNumber }
+        removeWatcher(lastNumber)
+        return nil
+    }
+
+    mutating func removeWatcher(_ number: Int) {
+        guard let removed = watchers.removeValue(forKey: number) else { return }
+        // Watchers of the same file get the same watch from the kernel.
+        for watch in [removed.directory, removed.counted]
+        where watch >= 0 && !watchers.values.contains(where: { $0.directory == watch || $0.counted == watch }) {
+            inotify_rm_watch(file.descriptor, watch)
+        }
+    }
+
+    mutating func takeEvents(of number: Int) -> [DirectoryEvents.Event]? {
+        let (arrived, isComplete) = readAll()
+        if !arrived.isEmpty || !isComplete {
+            for index in watchers.values.indices {
+                let added = arrived[watchers.values[index].directory] ?? []
+                watchers.values[index].events? += added
+                if !isComplete || watchers.values[index].events?.count ?? 0 > Self.eventsMax {
+                    watchers.values[index].events = nil
+                }
+            }
+        }
+        defer { watchers[number]?.events = [] }
+        return watchers[number]?.events
+    }
+
+    /// Reads the kernel's events by watch, and whether it has kept all of them.
+    private func readAll() -> (events: [CInt: [DirectoryEvents.Event]], isComplete: Bool) {
+        var events: [CInt: [DirectoryEvents.Event]] = [:]
         var isComplete = true
         while let bytes = try? file.read(atMost: 64 << 10), !bytes.isEmpty {
             var offset = 0
@@ -49,12 +131,11 @@ package struct DirectoryEvents: Sendable {
                 let start = offset + MemoryLayout<inotify_event>.size
                 offset = start + Int(event.len)
                 if event.mask & UInt32(IN_Q_OVERFLOW) != 0 { isComplete = false }
-                guard event.wd == watch else { continue }
                 let name = String(decoding: bytes[start..<offset].prefix { $0 != 0 }, as: UTF8.self)
-                events.append(Event(name: name, isOpening: event.mask & UInt32(IN_OPEN) != 0))
+                events[event.wd, default: []].append(.init(name: name, isOpening: event.mask & UInt32(IN_OPEN) != 0))
             }
         }
-        return isComplete ? events : nil
+        return (events, isComplete)
     }
 }
 
