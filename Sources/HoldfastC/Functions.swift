@@ -5,6 +5,7 @@
 public import CHoldfast
 internal import Glibc
 internal import Holdfast
+private import HoldfastPlatform
 internal import RaftApply
 
 public typealias CError = UnsafeMutablePointer<holdfast_error>
@@ -160,6 +161,11 @@ nonisolated(unsafe) private let versionText = unsafe strdup(programVersion)
 ///
 /// `Tools/build-library` makes the linker redirect that call here.
 @c public func __wrap__swift_installCrashHandler() -> CInt { 0 }
+
+/// Replaces `open` within the library, by the same redirection.
+@c public func __wrap_open(_ path: CText, _ flags: CInt, _ mode: UInt32) -> CInt {
+    unsafe FileDescriptors.openForDispatch(path, flags, mode)
+}
 
 private func withMember(_ plug: OpaquePointer?, _ body: (Member) throws(HoldfastError) -> Void) -> CError? {
     unsafe reporting { () throws(HoldfastError) in try unsafe Handle.of(plug).withMember(body) }

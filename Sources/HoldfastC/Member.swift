@@ -1,4 +1,5 @@
 internal import Holdfast
+private import HoldfastCurl
 private import HoldfastPlatform
 internal import HoldfastServerAPI
 private import HoldfastTextFormats
@@ -16,7 +17,13 @@ final class Member: Sendable {
     private let services: Task<Void, Never>
     private let invalidNames = LogThrottle()
 
+    /// Enough file descriptors for one member, and for those that libdispatch and libcurl open at their first use.
+    private static let descriptorsNeeded = 24
+
     static func open(_ options: MemberOptions, loggingTo output: HostLog.Output?) throws(HoldfastError) -> Member {
+        // libdispatch traps if it cannot create its event loop.
+        try system { () throws(SystemError) in try FileDescriptors.checkAvailable(descriptorsNeeded) }
+        if !options.sinks.isEmpty { CurlClient.prepare() }
         let callbacks = Callbacks()
         let handler = HostLog(output: output, callbacks: callbacks, logLevel: options.logLevel)
         let logger = Logger(label: "holdfast") { _ in handler }
@@ -43,9 +50,9 @@ final class Member: Sendable {
         let deliveries = Deliveries(Receivers(options.sinks), logger)
         plug = RaftPlug(state, options: replicaOptions) { replica in
             let target = ReplicatedController(replica).target
-            try await RegionReplays(target, member: options.name, deliveries, Shutdown(), readmits: true).run(
-                in: options.heartbeat ?? target.machine?.configuration.local
-            )
+            try await RegionReplays(target, member: options.name, deliveries, Shutdown(), readmits: true).run {
+                options.heartbeat ?? target.machine?.configuration.local
+            }
         }
         let controller = ReplicatedController(plug)
         session = ControlSession(by: "the application") { controller.target }

@@ -2,6 +2,7 @@
 // declaring the API here saves users from installing them. The constants are part of libcurl's ABI, and never change.
 #include <stddef.h>
 #include <stdint.h>
+#include <sys/socket.h>
 #include <time.h>
 
 typedef struct CurlEasy CurlEasy;
@@ -16,6 +17,10 @@ typedef struct {
         int result;
     };
 } CurlMessage;
+// The beginning of `struct curl_sockaddr`.
+typedef struct {
+    int family, type, protocol;
+} CurlAddress;
 typedef size_t (*CurlReceiver)(const uint8_t *bytes, size_t size, size_t count, void *context);
 
 #define CURL_GLOBAL_DEFAULT 3L
@@ -44,6 +49,7 @@ typedef size_t (*CurlReceiver)(const uint8_t *bytes, size_t size, size_t count, 
 #define CURLOPT_COPYPOSTFIELDS 10165
 #define CURLOPT_WRITEFUNCTION 20011
 #define CURLOPT_HEADERFUNCTION 20079
+#define CURLOPT_OPENSOCKETFUNCTION 20163
 #define CURLOPT_SSLCERT_BLOB 40291
 #define CURLOPT_SSLKEY_BLOB 40292
 #define CURLOPT_CAINFO_BLOB 40309
@@ -98,6 +104,15 @@ static inline int holdfast_curl_set_pointer(CurlEasy *easy, int option, const vo
 
 static inline int holdfast_curl_set_receiver(CurlEasy *easy, int option, CurlReceiver value) {
     return curl_easy_setopt(easy, option, value);
+}
+
+static inline int holdfast_curl_open_socket(void *context, int purpose, CurlAddress *address) {
+    return socket(address->family, address->type | SOCK_CLOEXEC, address->protocol);
+}
+
+// Without this, a child process would inherit the connections, and keep them open.
+static inline int holdfast_curl_close_on_exec(CurlEasy *easy) {
+    return curl_easy_setopt(easy, CURLOPT_OPENSOCKETFUNCTION, holdfast_curl_open_socket);
 }
 
 static inline int holdfast_curl_keep_connections(CurlMulti *multi, long count) {

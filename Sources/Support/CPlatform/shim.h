@@ -25,6 +25,10 @@ extern int accept4(int socket, struct sockaddr *address, socklen_t *length, int 
 extern int pthread_clockjoin_np(pthread_t thread, void **result, clockid_t clock, const struct timespec *end);
 extern int posix_spawn_file_actions_addclosefrom_np(posix_spawn_file_actions_t *actions, int from);
 
+// `open` by its other name, for the functions that replace `open`.
+extern int open64(const char *path, int flags, ...);
+static inline int holdfast_open64(const char *path, int flags, mode_t mode) { return open64(path, flags, mode); }
+
 // A descriptor that becomes readable when the process ends (Linux 5.3).
 static inline int holdfast_pidfd_open(pid_t process) { return (int)syscall(SYS_pidfd_open, process, 0); }
 

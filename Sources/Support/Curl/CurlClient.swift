@@ -2,6 +2,8 @@
 // This module is not part of `Platform`, so that only programs that use `HoldfastHTTP` link libcurl.
 
 private import CHoldfastCurl
+private import Dispatch
+private import Glibc
 private import HoldfastPlatform
 
 /// Sends HTTP requests on one thread, and reuses their connections until a request fails.
@@ -25,24 +27,28 @@ private import HoldfastPlatform
     /// The client of this process; the first request starts it.
     private static let shared = Lock<CurlClient?>(nil)
 
+    /// The process that has the client's thread, which the child of a fork does not inherit.
+    private static let process = getpid()
+    private static let exiting = CurlError(reason: "the process is exiting")
+
     private let handle: OpaquePointer
-    /// The submitted requests that the client's thread has not handed to libcurl yet.
-    private let waiting = Lock<[Call]>([])
+    /// The submitted requests that the client's thread has not handed to libcurl yet; nil once the process is exiting.
+    private let waiting = Lock<[Call]?>([])
+    /// Signalled when the client's thread has made its last call of libcurl.
+    private let stopped = DispatchSemaphore(value: 0)
     /// The connection pool for each server, keyed by ``CurlRequest/origin``.
     private var pools: [Substring: ConnectionPool] = [:]
 
     /// Sends a request, and returns the response; cancelling the task aborts the request immediately.
     package static func send(_ request: CurlRequest) async throws(CurlError) -> CurlResponse {
-        let client = try shared.withLock { shared throws(CurlError) in
-            if let shared { return shared }
-            let client = try CurlClient()
-            shared = client
-            return client
-        }
+        let client = try start()
         let isCancelled = Lock(false)
         let result = await withTaskCancellationHandler {
             await withCheckedContinuation { caller in
-                client.waiting.withLock { $0.append(Call(request: request, isCancelled: isCancelled, caller: caller)) }
+                let call = Call(request: request, isCancelled: isCancelled, caller: caller)
+                guard client.waiting.withLock({ $0?.append(call) != nil }) else {
+                    return caller.resume(returning: .failure(exiting))
+                }
                 client.wake()
             }
         } onCancel: {
@@ -50,6 +56,32 @@ private import HoldfastPlatform
             client.wake()
         }
         return try result.get()
+    }
+
+    /// Initialises libcurl on the caller's thread, where that cannot coincide with the caller's `exit`.
+    ///
+    /// After a failure, the first request tries again.
+    package static func prepare() { _ = try? start() }
+
+    private static func start() throws(CurlError) -> CurlClient {
+        try shared.withLock { shared throws(CurlError) in
+            if let shared { return shared }
+            let client = try CurlClient()
+            shared = client
+            _ = process
+            // OpenSSL's exit handler frees state that a running transfer uses. libcurl has registered that handler by
+            // now, so this one runs before it.
+            atexit { if getpid() == CurlClient.process { CurlClient.shared.withLock { $0 }?.stop() } }
+            return client
+        }
+    }
+
+    /// Fails all requests, and waits until the client's thread has left libcurl for good.
+    private func stop() {
+        for call in waiting.withLock({ $0.take() }) ?? [] { call.caller.resume(returning: .failure(Self.exiting)) }
+        wake()
+        // The wait is limited, because a signal handler can call `exit` on the client's own thread.
+        _ = stopped.wait(timeout: .now() + .seconds(5))
     }
 
     private init() throws(CurlError) {
@@ -76,8 +108,8 @@ private import HoldfastPlatform
         // With older versions of libcurl, a TLS write to a closed connection raises SIGPIPE, which ends the process.
         System.blockBrokenPipeSignal()
         var running: [(call: Call, transfer: Transfer)] = []
-        while true {
-            running += waiting.withLock { exchange(&$0, with: []) }.compactMap(begin)
+        while let submitted = waiting.withLock({ $0 == nil ? nil : exchange(&$0, with: []) }) {
+            running += submitted.compactMap(begin)
             advance(running.lazy.map(\.transfer))
             running.removeAll { call, transfer in
                 guard let result = transfer.result(isCancelled: call.isCancelled.withLock { $0 }) else { return false }
@@ -91,6 +123,11 @@ private import HoldfastPlatform
             // An unresponsive server causes no event, so wake up periodically to check the timeouts.
             unsafe curl_multi_poll(handle, nil, 0, running.isEmpty ? .max : 250, nil)
         }
+        // A later exit handler may still wait for these callers, for example by closing a plug.
+        for (call, _) in running { call.caller.resume(returning: .failure(Self.exiting)) }
+        stopped.signal()
+        // Releasing a transfer or ending the thread would run OpenSSL's destructors, beside its exit handler.
+        withExtendedLifetime(running) { while true { pause() } }
     }
 
     /// Starts a request in libcurl; if that fails or the request is cancelled, resumes its caller and returns nil.

@@ -111,6 +111,7 @@ private import HoldfastPlatform
         try check(unsafe holdfast_curl_set_number(handle, CURLOPT_CONNECTTIMEOUT, Self.connectSecondsMax))
         try check(unsafe holdfast_curl_set_number(handle, CURLOPT_FRESH_CONNECT, request.needsNewConnection ? 1 : 0))
         try check(unsafe holdfast_curl_set_number(handle, CURLOPT_NOSIGNAL, 1))
+        try check(unsafe holdfast_curl_close_on_exec(handle))
         // Without `CURLOPT_QUICK_EXIT`, aborting a request blocks on its DNS lookup, which stalls all other requests.
         // The result is ignored, because libcurl before 7.87 rejects the option.
         unsafe holdfast_curl_set_number(handle, CURLOPT_QUICK_EXIT, 1)

@@ -1,11 +1,13 @@
-// Unsafe: `getrlimit` and `setrlimit` take a pointer that is valid for the call.
+// Unsafe: the system calls take pointers that are valid for the call.
 
+private import CHoldfastPlatform
 private import Glibc
 
 /// The process's limit on open files.
 ///
-/// libdispatch ends the process with SIGILL if it cannot open a file in `/proc`. So a server must stop accepting
-/// connections before they use up the descriptors.
+/// libdispatch ends the process with SIGILL if it cannot open a file in `/proc`. The node and the C library prevent
+/// that with ``openForDispatch(_:_:_:)``. A Swift application has no such protection, so a server in it must stop
+/// accepting connections before they use up the descriptors.
 package enum FileDescriptors {
     private static let resource = __rlimit_resource_t(UInt32(RLIMIT_NOFILE.rawValue))
     /// The flag `O_PATH`, which opens a descriptor without needing any permission for the file.
@@ -52,5 +54,25 @@ package enum FileDescriptors {
     package static func hasSpare(reserving count: Int) -> Bool {
         guard let trial = try? File("/", pathOnly) else { return false }
         return Int(trial.descriptor) < limit - count
+    }
+
+    /// Throws unless `count` more descriptors can be opened.
+    package static func checkAvailable(_ count: Int) throws(SystemError) {
+        var trials: [File] = []
+        for _ in 0..<count { trials.append(try File("/", pathOnly)) }
+        withExtendedLifetime(trials) {}
+    }
+
+    /// A replacement for `open` with which libdispatch survives a shortage of descriptors.
+    ///
+    /// While work is waiting, libdispatch reads `/proc/TID/stat` of each worker thread once a second. It traps if it
+    /// cannot open that file, but tolerates a failed read. It therefore gets a number that no descriptor can have.
+    package static func openForDispatch(_ path: UnsafePointer<CChar>, _ flags: CInt, _ mode: UInt32) -> CInt {
+        let descriptor = unsafe holdfast_open64(path, flags, mode)
+        guard descriptor < 0, flags == O_RDONLY | O_NONBLOCK else { return descriptor }
+        let cause = errno
+        let isThreadStatus = unsafe fnmatch("/proc/[0-9]*/stat", path, FNM_PATHNAME) == 0
+        errno = cause
+        return isThreadStatus ? .max : descriptor
     }
 }

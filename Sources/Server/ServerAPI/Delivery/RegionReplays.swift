@@ -28,9 +28,9 @@ package struct RegionReplays: Sendable {
 
     /// Runs until the task is cancelled; regions and receivers can be added, changed and removed meanwhile.
     ///
-    /// - Parameter ownRegion: A region that needs no receiver, because this process is part of it.
+    /// - Parameter ownRegion: Returns a region that needs no receiver, because this process is part of it.
     /// - Throws: The error that has ended a replay.
-    package func run(in ownRegion: RegionID? = nil) async throws {
+    package func run(in ownRegion: () -> RegionID? = { nil }) async throws {
         try await withThrowingDiscardingTaskGroup { group in
             if readmits { group.addTask { while await Self.sleepUntilNextPoll() { await readmit() } } }
             var (started, reported): (Set<RegionID>, [String]) = ([], [])
@@ -40,7 +40,7 @@ package struct RegionReplays: Sendable {
                     group.addTask { try await superviseReplay(region) }
                 }
                 // Do not warn if there are no receivers at all: the clients of such a node pull from the queues.
-                let unserved = target.regions.filter { receivers[$0] == nil && $0 != ownRegion }
+                let unserved = target.regions.filter { receivers[$0] == nil && $0 != ownRegion() }
                 let missing = receivers.isEmpty ? [] : unserved.map(\.rawValue).sorted()
                 if !missing.isEmpty, missing != reported {
                     target.logger.warning(

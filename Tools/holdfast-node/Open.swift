@@ -1,0 +1,8 @@
+// Unsafe: the path is the caller's, and is only passed on.
+
+import HoldfastPlatform
+
+/// Replaces the C library's `open` in this process, so that the node survives a shortage of file descriptors.
+@c(open) public func replacementOfOpen(_ path: UnsafePointer<CChar>, _ flags: CInt, _ mode: UInt32) -> CInt {
+    unsafe FileDescriptors.openForDispatch(path, flags, mode)
+}
