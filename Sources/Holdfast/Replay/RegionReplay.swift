@@ -170,6 +170,8 @@ final class RegionReplay: Sendable {
 
     /// Backs off after a store error; the region is not at fault, so congestion control is unaffected.
     func backOff(after error: HoldfastError, _ progress: inout Progress) async {
+        // The cancellation has caused the error, for example at the end of a leadership, and no retry follows.
+        guard !Task.isCancelled else { return }
         let troubles = status.withLock { status in
             status.storeError = error
             status.storeFailures += 1
