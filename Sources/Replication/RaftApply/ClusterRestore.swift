@@ -122,7 +122,7 @@ package struct ClusterRestore: Sendable {
             try copy(to: directory.storePath(name), identity, now: now, mayLackWrites: mayLackWrites)
             if found.isLocalStore { try await markMoved(to: cluster, at: now) }
             try directory.setCurrentStore(name)
-            directory.removeOthers(than: name)
+            directory.removeOthers(than: name, cluster: identity)
             store = name
         }
         guard let store else { throw logExists }
@@ -152,7 +152,15 @@ package struct ClusterRestore: Sendable {
         }
         restoration.log = Restoration.Log(cluster: identity, applied: applied, clock: clock)
         restoration.mayLackWrites = mayLackWrites
-        _ = try StoreCompact.copy(from: source, to: path, Rewriting(.restored(restoration)))
+        // A later attempt could not tell an incomplete store from another program's directory.
+        let parent = FileSystem.parent(of: path)
+        let scratch = try system { () throws(SystemError) in try ScratchDirectory(in: parent) }
+        defer { scratch.remove() }
+        _ = try StoreCompact.copy(from: source, to: scratch.path + "/store", Rewriting(.restored(restoration)))
+        try system { () throws(SystemError) in
+            try FileSystem.rename(scratch.path + "/store", to: path)
+            try FileSystem.syncDirectory(parent)
+        }
     }
 
     private func markMoved(to cluster: String, at time: Timestamp) async throws(HoldfastError) {

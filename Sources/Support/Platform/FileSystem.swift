@@ -54,8 +54,11 @@ package enum FileSystem {
     }
 
     /// Removes a directory and everything in it; links are removed, not followed.
-    package static func removeTree(_ path: String) throws(SystemError) {
-        for name in try names(in: path) {
+    ///
+    /// `last`: The name of an entry that is removed after all others.
+    package static func removeTree(_ path: String, last: String? = nil) throws(SystemError) {
+        let names = try names(in: path)
+        for name in names.filter({ $0 != last }) + names.filter({ $0 == last }) {
             let child = "\(path)/\(name)"
             if isLink(child) || !isDirectory(child) { try remove(child) } else { try removeTree(child) }
         }

@@ -9,22 +9,27 @@ package final class ScratchDirectory: Sendable {
     private let lock: File
 
     private static let prefix = "holdfast-scratch-"
-    private static let lockName = "/SCRATCH"
+    private static let lockName = "SCRATCH"
+    private static let newLockName = lockName + ".new"
 
     /// Creates a directory in `parent`, after removing the abandoned ones there.
     package init(in parent: String) throws(SystemError) {
         Self.removeAbandoned(in: parent)
-        let path = "\(parent)/\(Self.prefix)\(UInt64.random(in: 0...(.max)))"
-        try FileSystem.makeDirectory(path)
-        do throws(SystemError) {
-            // The file gets its name only once it is locked, so that the directory never looks abandoned.
-            let lock = try File(path + Self.lockName + ".new", O_RDWR | O_CREAT | O_EXCL)
-            _ = try lock.setLock(.exclusive)
-            try FileSystem.rename(lock.path, to: path + Self.lockName)
-            (self.path, self.lock) = (path, lock)
-        } catch {
-            try? FileSystem.removeTree(path)
-            throw error
+        while true {
+            let path = "\(parent)/\(Self.prefix)\(UInt64.random(in: 0...(.max)))"
+            try FileSystem.makeDirectory(path)
+            do throws(SystemError) {
+                // The file gets its name only once it is locked, so that a directory in use never looks abandoned.
+                let lock = try File("\(path)/\(Self.newLockName)", O_RDWR | O_CREAT | O_EXCL)
+                _ = try lock.setLock(.exclusive)
+                try FileSystem.rename(lock.path, to: "\(path)/\(Self.lockName)")
+                (self.path, self.lock) = (path, lock)
+                return
+            } catch {
+                try? FileSystem.removeTree(path)
+                // Another caller has removed the directory before it had its lock.
+                guard error.number == ENOENT else { throw error }
+            }
         }
     }
 
@@ -35,18 +40,20 @@ package final class ScratchDirectory: Sendable {
     package static func removeAbandoned(in parent: String) {
         for name in (try? FileSystem.names(in: parent)) ?? [] where name.hasPrefix(prefix) {
             let path = parent + "/" + name
-            guard !FileSystem.isLink(path), (try? FileSystem.owner(of: path)) == geteuid(),
-                (try? File(regular: path + lockName, O_RDONLY).isLocked()) == false
-            else { continue }
-            try? remove(path)
+            guard !FileSystem.isLink(path), (try? FileSystem.owner(of: path)) == geteuid() else { continue }
+            if (try? File(regular: "\(path)/\(lockName)", O_RDONLY).isLocked()) == false {
+                try? remove(path)
+            } else {
+                // A process was killed before it had created the lock, or after it had removed it. `rmdir` fails unless
+                // the directory is empty.
+                try? FileSystem.remove("\(path)/\(newLockName)")
+                try? FileSystem.removeDirectory(path)
+            }
         }
     }
 
     /// Removes the lock file last, so that the directory is still recognised if the removal is interrupted.
     private static func remove(_ path: String) throws(SystemError) {
-        for child in try FileSystem.names(in: path).map({ path + "/" + $0 }) where child != path + lockName {
-            if (try? FileSystem.remove(child)) == nil { try FileSystem.removeTree(child) }
-        }
-        try FileSystem.removeTree(path)
+        try FileSystem.removeTree(path, last: lockName)
     }
 }

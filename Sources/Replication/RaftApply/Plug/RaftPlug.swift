@@ -122,6 +122,9 @@ public final class RaftPlug: Sendable {
     /// delete those entries. The call blocks for several seconds if the state is large, so do not make it on a thread
     /// that handles the engine's messages.
     ///
+    /// The file is built in a directory `holdfast-scratch-*` beside it. If the process is killed, the next snapshot in
+    /// the same parent directory removes that.
+    ///
     /// - Parameter path: The file to write, which is replaced atomically.
     /// - Throws: `HoldfastError`, with the reason why the member has stopped, `closed`, `damaged`, `full` or
     ///   `ioFailed`. Then the engine must keep its entries.
@@ -129,8 +132,10 @@ public final class RaftPlug: Sendable {
         try runBlocking { () async throws(HoldfastError) in
             let processed = try await self.waitUntilDeliveredIsApplied()
             let stateMachine = self.replica.stateMachine
-            let scratch = path + ".new"
-            try Self.removeLeftovers(of: scratch)
+            let parent = FileSystem.parent(of: path)
+            let directory = try system { () throws(SystemError) in try ScratchDirectory(in: parent) }
+            defer { directory.remove() }
+            let scratch = directory.path + "/snapshot"
             let store = stateMachine.storeName
             let wasRestored = stateMachine.holder.published.applied.isRestored
             var manifest = try await stateMachine.writeSnapshot(to: scratch)
@@ -142,23 +147,11 @@ public final class RaftPlug: Sendable {
             try trailer.append(to: scratch)
             try system { () throws(SystemError) in
                 try FileSystem.rename(scratch, to: path)
-                try FileSystem.syncDirectory(FileSystem.parent(of: path))
+                try FileSystem.syncDirectory(parent)
             }
             // The engine will not redeliver the entries that the snapshot covers, so make them durable in the live
             // store too; some of them may still be in memory only.
             _ = try await stateMachine.sync()
-        }
-    }
-
-    /// Removes the temporary files of a process that was killed while writing a snapshot.
-    private static func removeLeftovers(of scratch: String) throws(HoldfastError) {
-        let parent = FileSystem.parent(of: scratch)
-        guard let name = scratch.split(separator: "/").last else { return }
-        try system { () throws(SystemError) in
-            if FileSystem.exists(scratch) { try FileSystem.remove(scratch) }
-            for other in try FileSystem.names(in: parent) where other.hasPrefix(name + ".scratch-") {
-                try FileSystem.removeTree(parent + "/" + other)
-            }
         }
     }
 

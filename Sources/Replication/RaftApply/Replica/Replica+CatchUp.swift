@@ -178,9 +178,9 @@ extension Replica {
     private func fetchAndInstall(_ manifest: SnapshotManifest, from transport: any SnapshotTransport)
         async throws(HoldfastError)
     {
-        let scratch = try stateMachine.directory.makeScratch("fetched")
-        defer { try? FileSystem.removeTree(scratch) }
-        try await transport.fetch(manifest, to: scratch + "/snapshot")
+        let scratch = try stateMachine.makeScratchDirectory()
+        defer { scratch.remove() }
+        try await transport.fetch(manifest, to: scratch.path + "/snapshot")
         // The log has grown during the download, and the replica is up to date only once it has those entries too.
         if let present = try? await engine.barrier() { progress.withLock { $0.catchUpIndex = present } }
         guard (try? await storeChanges.acquire()) != nil else { return }
@@ -188,7 +188,7 @@ extension Replica {
         do throws(HoldfastError) {
             _ = try await stateMachine.install(manifest) { (copy) throws(HoldfastError) in
                 // The fetched file is not needed afterwards, and the disk may have no room for a copy.
-                try StoreSnapshot.move(scratch + "/snapshot", to: copy)
+                try StoreSnapshot.move(scratch.path + "/snapshot", to: copy)
             }
         } catch {
             // The fetched file is invalid, and the state is unchanged. Try again: the next file may be valid.

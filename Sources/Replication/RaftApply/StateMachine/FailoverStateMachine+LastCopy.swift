@@ -122,10 +122,6 @@ extension ReplicaDirectory {
                 + "was interrupted, run it again. Otherwise write the store's name into that file."
         )
     }
-
-    fileprivate func superblock(of name: String) -> Superblock? {
-        try? StoreReader.open(storePath(name)).withSnapshot { $0.superblock }
-    }
 }
 
 extension HoldfastError {

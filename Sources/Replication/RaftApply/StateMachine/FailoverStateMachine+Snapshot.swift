@@ -18,12 +18,13 @@ extension FailoverStateMachine {
             )
         }
         // The scratch directory is next to the destination, because a rename works only within one file system.
-        let scratch = path + ".scratch-\(UInt64.random(in: 0...(.max)))"
-        defer { try? FileSystem.removeTree(scratch) }
-        try await store.writeSnapshot(to: scratch)
-        let manifest = try SnapshotManifest(ofStoreAt: scratch, cluster: cluster.hex)
+        let scratch = try system { () throws(SystemError) in try ScratchDirectory(in: FileSystem.parent(of: path)) }
+        defer { scratch.remove() }
+        let copy = scratch.path + "/store"
+        try await store.writeSnapshot(to: copy)
+        let manifest = try SnapshotManifest(ofStoreAt: copy, cluster: cluster.hex)
         try system { () throws(SystemError) in
-            try FileSystem.rename(scratch + "/data.mdb", to: path)
+            try FileSystem.rename(copy + "/data.mdb", to: path)
             try FileSystem.syncDirectory(FileSystem.parent(of: path))
         }
         return manifest
@@ -41,12 +42,12 @@ extension FailoverStateMachine {
     /// Installs a snapshot, whose file `fetch` writes to the path that it is given.
     ///
     /// Installation builds a shadow copy and then switches to it with an atomic rename; the live store is never
-    /// overwritten. The snapshot becomes a new store in the replica's directory, where it is synced and verified: its
-    /// size and checksum, a full consistency check, and its digest and index against the manifest. Only then is the
-    /// file `CURRENT` replaced to name the new store. That rename is the commit point, and the old store is deleted
-    /// after it. The invariant is that `CURRENT` always names a complete store whose data, sessions and applied index
-    /// belong to the same log entry. After a crash, the replica therefore opens either the old state or the new one,
-    /// deletes the other, and resumes the log from the applied index that it finds.
+    /// overwritten. The snapshot becomes a new store in a temporary directory, where it is synced and verified: its
+    /// size and checksum, a full consistency check, and its digest and index against the manifest. Only then is it
+    /// moved beside the old store, and the file `CURRENT` replaced to name it. That rename is the commit point, and the
+    /// old store is deleted after it. The invariant is that `CURRENT` always names a complete store whose data,
+    /// sessions and applied index belong to the same log entry. After a crash, the replica therefore opens either the
+    /// old state or the new one, deletes the other, and resumes the log from the applied index that it finds.
     ///
     /// The caller must not apply entries during the call. A snapshot at or below the applied index is ignored, and the
     /// call returns false, unless `overNewer` is set for a deliberate rollback.
@@ -64,23 +65,23 @@ extension FailoverStateMachine {
             )
         }
         guard overNewer || manifest.index > applied.index else { return false }
+        let scratch = try makeScratchDirectory()
+        defer { scratch.remove() }
+        let copy = scratch.path + "/store"
+        try system { () throws(SystemError) in try FileSystem.makeDirectory(copy) }
+        try fetch(copy + "/" + DataFile.name)
+        try manifest.verify(file: copy + "/" + DataFile.name)
+        try system { () throws(SystemError) in try FileSystem.syncDirectory(copy) }
+        try manifest.verify(storeAt: copy)
+        if !overNewer, machine != nil { try Self.checkHasDeployment(storeAt: copy, from: manifest.member) }
+
         let name = try directory.nextName()
-        let place = directory.storePath(name)
+        try system { () throws(SystemError) in try FileSystem.rename(copy, to: directory.storePath(name)) }
         do throws(HoldfastError) {
-            try system { () throws(SystemError) in try FileSystem.makeDirectory(place) }
-            let file = place + "/data.mdb"
-            try fetch(file)
-            try manifest.verify(file: file)
-            try system { () throws(SystemError) in
-                try FileSystem.syncDirectory(place)
-                try FileSystem.syncDirectory(directory.path)
-            }
-            try manifest.verify(storeAt: place)
-            if !overNewer, machine != nil { try Self.checkHasDeployment(storeAt: place, from: manifest.member) }
+            try system { () throws(SystemError) in try FileSystem.syncDirectory(directory.path) }
             try await switchStore(to: name)
         } catch {
-            // If the new store cannot be removed, the next snapshot or start removes it.
-            if isStoreCurrent { try? FileSystem.removeTree(place) }
+            if isStoreCurrent { directory.removeStore(name) }
             throw error
         }
         return true

@@ -111,7 +111,8 @@ public final class FailoverStateMachine: OnDiskStateMachine {
             )
             try directory.setCurrentStore(name)
         }
-        directory.removeOthers(than: opened.name)
+        directory.removeOthers(than: opened.name, cluster: cluster)
+        directory.clearStopped()
         return FailoverStateMachine(directory: directory, cluster: cluster, options: options, opened: opened)
     }
 
@@ -239,6 +240,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
             "The replica has stopped",
             metadata: ["holdfast.applied": "\(applied.index)", "holdfast.error": "\(error)"]
         )
+        directory.markStopped(error)
         return error
     }
 
@@ -388,7 +390,9 @@ public final class FailoverStateMachine: OnDiskStateMachine {
             throw failure
         }
         await before.store.close()
-        directory.removeOthers(than: name)
+        // The old store may be too damaged to be recognised.
+        directory.removeStore(before.name)
+        directory.removeOthers(than: name, cluster: cluster)
     }
 
     /// Whether `CURRENT` can be read and names the open store.

@@ -1,11 +1,14 @@
 private import Glibc
 internal import HoldfastPlatform
+internal import ReplayFormat
 internal import ReplayStore
 
 /// A replica's directory, which contains one or more stores and a file `CURRENT` that names the active one.
 ///
 /// A new store is completed first, and is then activated by replacing `CURRENT` with an atomic rename. `CURRENT`
 /// therefore never names a partly written store.
+///
+/// The directory may have files of the application too. A name alone therefore never shows that a store may be deleted.
 struct ReplicaDirectory: Sendable {
     /// The absolute path, which stays valid if the process changes its working directory.
     let path: String
@@ -16,11 +19,12 @@ struct ReplicaDirectory: Sendable {
 
     static let pointer = "CURRENT"
     private static let nextPointer = pointer + ".new"
-    private static let marker = "NEEDS_SNAPSHOT"
+    fileprivate static let marker = "NEEDS_SNAPSHOT"
     /// The file that keeps a replica from starting after no state had a majority.
     static let divergedMarker = "DIVERGED"
+    /// The file that says why the replica has stopped, until it is opened again.
+    fileprivate static let stoppedMarker = "REPLICA_STOPPED"
     private static let storePrefix = "store-"
-    private static let scratchPrefix = "scratch-"
     /// The name prefix of a damaged or diverged store that the replica no longer uses, but keeps for diagnosis.
     private static let setAsidePrefix = "set-aside-"
     /// The prefix of an empty marker file, whose name ends in the number of a store that had diverged.
@@ -54,8 +58,9 @@ struct ReplicaDirectory: Sendable {
             throw HoldfastError(
                 code: .damaged,
                 message:
-                    "'\(path)/\(Self.pointer)' names no store of the replica. Write the name of the replica's store "
-                    + "into it, such as 'store-1'; the stores are in the same directory."
+                    "'\(path)/\(Self.pointer)' names no store of the replica. If that file belongs to another program, "
+                    + "give the replica its own directory. Otherwise write the name of the replica's store into it, "
+                    + "such as 'store-1'; the stores are in the same directory."
             )
         }
         return name
@@ -88,11 +93,18 @@ struct ReplicaDirectory: Sendable {
     /// An unused name for a new store.
     func nextName() throws(HoldfastError) -> String {
         let names = try system { () throws(SystemError) in try FileSystem.names(in: path) }
-        let numbers = names.compactMap { name -> UInt64? in
-            guard let dash = name.lastIndex(of: "-") else { return nil }
-            return UInt64(name[name.index(after: dash)...])
+        let numbers = [Self.storePrefix, Self.setAsidePrefix, Self.wrongPrefix].flatMap { prefix in
+            names.compactMap { Self.number(in: $0, after: prefix) }
         }
         return Self.storePrefix + String((numbers.max() ?? 0) + 1)
+    }
+
+    /// The number in a name that consists of `prefix` and a number; nil for any other name.
+    private static func number(in name: String, after prefix: String) -> UInt64? {
+        guard name.hasPrefix(prefix), let number = UInt64(name.dropFirst(prefix.count)), number < .max else {
+            return nil
+        }
+        return number
     }
 
     func storePath(_ name: String) -> String { path + "/" + name }
@@ -100,29 +112,41 @@ struct ReplicaDirectory: Sendable {
     /// The names of all stores in the directory, except those that were set aside.
     func storeNames() throws(HoldfastError) -> [String] {
         try system { () throws(SystemError) in try FileSystem.names(in: path) }.filter {
-            $0.hasPrefix(Self.storePrefix)
+            $0.hasPrefix(Self.storePrefix) && !FileSystem.isLink(storePath($0))
         }
     }
 
-    /// Creates a temporary directory in place of an old one with this name, and returns its path.
-    func makeScratch(_ name: String) throws(HoldfastError) -> String {
-        let scratch = path + "/" + Self.scratchPrefix + name
-        if FileSystem.exists(scratch) { try system { () throws(SystemError) in try FileSystem.removeTree(scratch) } }
-        try system { () throws(SystemError) in try FileSystem.makeDirectory(scratch) }
-        return scratch
+    /// The superblock of the named store; nil if that is no readable store.
+    func superblock(of name: String) -> Superblock? {
+        try? StoreReader.open(storePath(name)).withSnapshot { $0.superblock }
     }
 
-    /// Removes old stores and temporary directories; only the process that has opened the current store may call this.
-    func removeOthers(than name: String) {
+    /// Removes temporary directories and the other stores of the log `cluster`.
+    ///
+    /// Only the process that has opened the current store may call this.
+    func removeOthers(than name: String, cluster: [UInt8]) {
         try? FileSystem.remove(path + "/" + Self.nextPointer)
         ScratchDirectory.removeAbandoned(in: path)
-        guard let names = try? FileSystem.names(in: path) else { return }
-        for other in names where other != name {
-            guard other.hasPrefix(Self.storePrefix) || other.hasPrefix(Self.scratchPrefix) else { continue }
-            // If a directory cannot be removed, the next call tries again.
-            try? FileSystem.removeTree(path + "/" + other)
+        for other in (try? storeNames()) ?? [] where other != name {
+            guard Self.number(in: other, after: Self.storePrefix) != nil, let found = superblock(of: other),
+                found.mode == .replicated(cluster: cluster), found.backedUp == nil
+            else { continue }
+            removeStore(other)
         }
     }
+
+    /// Removes a store that the replica has created; after a failure, the next start tries again.
+    func removeStore(_ name: String) {
+        // The data file goes last, so that the store is still recognised if the removal is interrupted.
+        try? FileSystem.removeTree(storePath(name), last: DataFile.name)
+    }
+
+    // MARK: Recording why the replica has stopped
+
+    /// Leaves the reason for `holdfast doctor`; the disk may be what has failed, so an error is ignored.
+    func markStopped(_ error: HoldfastError) { try? write("\(error)", to: Self.stoppedMarker) }
+
+    func clearStopped() { try? FileSystem.remove(path + "/" + Self.stoppedMarker) }
 
     // MARK: Recovering from a damaged or diverged state
 
@@ -167,5 +191,14 @@ struct ReplicaDirectory: Sendable {
             if FileSystem.exists(path + "/" + Self.marker) { try FileSystem.remove(path + "/" + Self.marker) }
             try FileSystem.syncDirectory(path)
         }
+    }
+}
+
+extension FailoverStateMachine {
+    /// Why the replica in the directory at `path` has stopped; nil if it has not, or has been opened again since.
+    package static func recordedFailure(at path: String) -> String? {
+        let markers = [ReplicaDirectory.stoppedMarker, ReplicaDirectory.divergedMarker, ReplicaDirectory.marker]
+        let bytes = markers.lazy.compactMap { try? File(regular: path + "/" + $0, O_RDONLY).read(atMost: 4096) }.first
+        return bytes.map { String(decoding: $0, as: UTF8.self) }
     }
 }
