@@ -12,7 +12,7 @@ import Testing
 /// - The sizes of a file come in order: after a power loss it has one of the sizes since its last sync. Parts that were
 ///   never written are zeros.
 /// - The names in a directory come in order, separately for each directory. Only a sync of that directory makes them
-///   certain.
+///   certain. A move between directories is a new name in one and a removal in the other, which are independent.
 struct Disk {
     static let sector = 512
 
@@ -63,6 +63,8 @@ struct Disk {
     var syncsIgnoredFrom = Int.max
     private var fileOfInode: [UInt64: Int] = [:]
     private var directoryOfInode: [UInt64: String] = [:]
+    /// The key in `directories` of each directory that was moved, by its new path.
+    private var movedDirectories: [String: String] = [:]
     /// All names that the process sees, certain or not.
     private var seen: [String: Node] = [:]
 
@@ -124,15 +126,22 @@ struct Disk {
             try name(path, .directory(path), number)
         case .link(let inode, let path): try name(path, .file(try #require(fileOfInode[inode])), number)
         case .unlink(let path), .removeDirectory(let path):
-            let (parent, name) = Self.split(path)
+            let (parent, name) = split(path)
             try #require(directories[parent] != nil, "\(path)")
             directories[parent]?.pending.append((number, .remove(name)))
             seen[path] = nil
         case .rename(let old, let new):
-            let (from, to) = (Self.split(old), Self.split(new))
-            try #require(from.parent == to.parent && directories[from.parent] != nil, "a move between directories")
-            directories[from.parent]?.pending.append((number, .rename(from.name, to.name)))
-            seen[new] = seen.removeValue(forKey: old)
+            let (from, to) = (split(old), split(new))
+            try #require(directories[from.parent] != nil, "\(old)")
+            let node = seen.removeValue(forKey: old)
+            if from.parent == to.parent {
+                directories[from.parent]?.pending.append((number, .rename(from.name, to.name)))
+            } else {
+                try name(new, try #require(node, "\(old)"), number)
+                directories[from.parent]?.pending.append((number, .remove(from.name)))
+                if case .directory(let key) = node { movedDirectories[new] = key }
+            }
+            seen[new] = node
         case .map(let inode):
             let file = try #require(fileOfInode[inode])
             files[file].isMapped = true
@@ -145,9 +154,11 @@ struct Disk {
     /// Whether a file is LMDB's table of readers, which is the only file that is mapped for writing.
     static func isReaderTable(_ path: String) -> Bool { path.hasSuffix("/lock.mdb") || path.hasSuffix(".mdb-lock") }
 
-    private static func split(_ path: String) -> (parent: String, name: String) {
+    /// The key of a path's directory, and its name in it.
+    private func split(_ path: String) -> (parent: String, name: String) {
         let slash = path.lastIndex(of: "/") ?? path.startIndex
-        return (String(path[..<slash]), String(path[path.index(after: slash)...]))
+        let parent = String(path[..<slash])
+        return (movedDirectories[parent] ?? parent, String(path[path.index(after: slash)...]))
     }
 
     private mutating func pend(_ inode: UInt64, _ change: Change, _ number: Int) throws {
@@ -156,7 +167,7 @@ struct Disk {
     }
 
     private mutating func name(_ path: String, _ node: Node, _ number: Int) throws {
-        let (parent, name) = Self.split(path)
+        let (parent, name) = split(path)
         try #require(directories[parent] != nil, "\(path)")
         directories[parent]?.pending.append((number, .set(name, node)))
         seen[path] = node

@@ -147,7 +147,7 @@ import Testing
             let snapshot = Task { try await beside { try plug.snapshot(to: path) } }
             try await until {
                 let names = try FileManager.default.contentsOfDirectory(atPath: plugs.directory.path)
-                return names.contains { $0.hasPrefix("snapshot-\(round)") }
+                return names.contains { $0 == "snapshot-\(round)" || $0.hasPrefix("holdfast-scratch-") }
             }
             try await plugs.append(round...round)
             isConcurrent = !FileManager.default.fileExists(atPath: path)
