@@ -29,10 +29,12 @@ final class Member: Sendable {
         let logger = Logger(label: "holdfast") { _ in handler }
         do throws(HoldfastError) {
             let stateMachine = try BlockingTasks().run { () async throws(HoldfastError) in
-                try await FailoverStateMachine.open(
+                var storeOptions = StoreOptions(logger: logger)
+                storeOptions.collectMetricsSeparately()
+                return try await FailoverStateMachine.open(
                     at: options.path,
                     cluster: options.cluster,
-                    options: StoreOptions(logger: logger)
+                    options: storeOptions
                 )
             }
             return Member(state: stateMachine, options: options, logger: logger, callbacks: callbacks)
@@ -55,10 +57,11 @@ final class Member: Sendable {
             }
         }
         let controller = ReplicatedController(plug)
-        session = ControlSession(by: "the application") { controller.target }
+        let target = controller.target(metrics: PlugMetrics.source(controller, deliveries))
+        session = ControlSession(by: "the application") { target }
         services = Task {
             await withDiscardingTaskGroup { group in
-                group.addTask { await controller.listen() }
+                group.addTask { await controller.listen(as: target) }
                 if let region = options.heartbeat { await Self.sendHeartbeats(of: region, to: controller) }
             }
         }

@@ -111,9 +111,8 @@ extension RegionFailoverController {
         let now = now
         var isDropping = false
         let queues = try await statistics()
-        gauges.report(total: try await totalLimits().pressure(on: queues))
+        gauges.report(queues, try await totalLimits(), now: now)
         for queue in queues {
-            gauges.report(queue, now: now)
             guard queue.limits.overflow == .dropOldest, let most = queue.limits.ageMaxMilliseconds else { continue }
             isDropping = isDropping || queue.entries > 0 && queue.oldestMilliseconds(at: now) > Int64(clamping: most)
         }

@@ -20,7 +20,7 @@ public final class RegionFailoverController: Sendable {
     let failover: FailoverState
     let clock: ControllerClock
     let backpressure: AppendBackpressure
-    let gauges = QueueGauges()
+    let gauges: StoreGauges
     let consumers = ConsumerRegistry()
     let shutdownRefCount = ShutdownRefCount()
     let leases: LeaseTracker
@@ -33,6 +33,7 @@ public final class RegionFailoverController: Sendable {
         self.clock = clock
         backpressure = AppendBackpressure(store: store, time: clock.source)
         leases = LeaseTracker(clock.source)
+        gauges = StoreGauges(store.options.metrics)
         guard store.options.listens else { return }
         let data = store.path + "/" + DataFile.name
         let started = ControlServer.start(in: store.path, beside: data, store.options.logger) { [weak self] in

@@ -40,7 +40,7 @@ final class RegionReplay: Sendable {
         self.probes = probes
         self.target = target
         self.stop = stop
-        self.metrics = ReplayMetrics(region)
+        self.metrics = ReplayMetrics(region, queues.ownStore?.options.metrics ?? MetricScope())
         self.status = Lock(ReplayStatus(region: region))
         self.send = ReplaySend(
             sink: sink,
@@ -160,6 +160,7 @@ final class RegionReplay: Sendable {
                     }
                     progress.isAway = true
                     publish(blockedMilliseconds: nil)
+                    metrics.removeGauges()
                     if !isEnding { await waitForChange(after: version) }
                 default: await backOff(after: error, &progress)
                 }

@@ -36,3 +36,10 @@ extension ReplicatedController {
         }
     }
 }
+
+extension StoreView {
+    /// The index of the last command that a replica's store has applied from its log; 0 if there is none.
+    package func lastCommandIndex() throws(HoldfastError) -> UInt64 {
+        try RaftRows.Applied.read(try row(RaftRows.appliedKey, in: .raft)).lastCommandIndex
+    }
+}

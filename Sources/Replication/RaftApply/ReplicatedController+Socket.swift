@@ -14,17 +14,25 @@ extension ReplicatedController {
     public func listen(promoted: @escaping @Sendable (Promotion) -> Void = { _ in }) async {
         var queues = ReplicatedQueues(self)
         queues.promoted = promoted
-        let (directory, data) = (replica.stateMachine.directory.path, queues.store.files.path)
-        let server = ControlServer.start(in: directory, beside: data, replica.options.logger) { [queues] in queues }
+        await listen(as: queues)
+    }
+
+    package func listen(as target: any ControlTarget) async {
+        let (directory, data) = (replica.stateMachine.directory.path, target.store.files.path)
+        let server = ControlServer.start(in: directory, beside: data, replica.options.logger) { target }
         guard let server else { return }
         while (try? await Task.sleep(for: .seconds(3600))) != nil {}
         await server.close()
     }
 
     /// This controller as the target of a server's requests, with logging and counting of changes of the primary.
-    package var target: any ControlTarget {
+    package var target: any ControlTarget { target(metrics: nil) }
+
+    /// Such a target that also answers the request `metrics`.
+    package func target(metrics: MetricsSource?) -> any ControlTarget {
         var queues = ReplicatedQueues(self)
         queues.promoted = { _ in }
+        queues.metrics = metrics
         return queues
     }
 

@@ -103,6 +103,7 @@ package final class ReplayStore: Sendable {
         options: StoreOptions,
         prepare: @escaping @Sendable (inout StoreTransaction) throws(HoldfastError) -> Value
     ) async throws(HoldfastError) -> (ReplayStore, Value) {
+        try options.metrics.checkLabels()
         let result = await withCheckedContinuation {
             (waiting: CheckedContinuation<Result<(ReplayStore, Value), HoldfastError>, Never>) in
             do throws(SystemError) {
@@ -365,7 +366,7 @@ package final class ReplayStore: Sendable {
     }
 
     /// Increments the metric of refused calls for an append that was rejected after a wait, or by the replicated log.
-    package func countRefusedCall() { StoreMetrics().countRefusedCall() }
+    package func countRefusedCall() { StoreMetrics(options.metrics).countRefusedCall() }
 
     func cancel(_ call: AppendCall) {
         call.isCancelled.store(true, ordering: .releasing)

@@ -41,6 +41,16 @@ public struct StoreOptions: Sendable {
     /// The command-line tool and clients in other languages use this socket while the store is open. Only users with
     /// write permission on `data.mdb` can connect.
     public var listens = true
+    /// Labels that are added to each metric of this store, such as `["shard": "7"]`; none by default.
+    ///
+    /// Without them, several stores or plugs in one process overwrite each other's gauges. Use the same names for all
+    /// stores. Opening throws `invalidConfiguration` for a name that Prometheus would reject, and for `region`, `state`,
+    /// `reason` and `le`.
+    public var metricLabels: [String: String] {
+        get { metrics.labels }
+        set { metrics.labels = newValue }
+    }
+    package var metrics = MetricScope()
     /// The number of small transactions that are committed directly to the data file before a journal is created.
     package var transactionsBeforeJournal = Self.journal.transactions
     /// The size of each journal file in bytes; a checkpoint starts when a file is full.

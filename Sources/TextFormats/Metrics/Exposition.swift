@@ -31,6 +31,8 @@ extension MetricName {
             (.gauge, "The fraction of the total limits for all queues that is used, \(Self.ofNearest)")
         case .regionState: (.gauge, "1 for the region's current state, 0 for every other state.")
         case .awaitsReadmission: (.gauge, "1 while a demoted region is responding again but has not been readmitted.")
+        case .unqueuedWrites:
+            (.gauge, "Writes that a plug's application has committed, and that could not be queued.")
         case .acceptedBytes, .duplicateWrites, .refusedCalls, .commits, .transactionSeconds, .syncSeconds,
             .callsPerCommit, .sentWrites, .redeliveredWrites, .failedSends, .sendSeconds, .batchEntries, .rateLimit,
             .secondsToDrained, .primaryBlockedSeconds, .queueGrowth:
@@ -118,5 +120,11 @@ package struct Exposition {
             default: String(scalar)
             }
         }.joined()
+    }
+}
+
+extension Exposition {
+    package mutating func add(_ name: ReplicaMetricName, _ value: Bool) {
+        add(name.rawValue, .gauge, help: name.help, [([], .whole(value ? 1 : 0))])
     }
 }

@@ -18,6 +18,7 @@ package struct QueueMetrics: Sendable {
     /// The findings of the comparison of rows; nil without write-ahead replication.
     package let comparison: ComparisonReport?
     private let limits: TotalLimits
+    private let unqueuedWrites: UInt64
     /// The numbers of discarded and damaged entries of each queue, keyed by the queue's number.
     private let counts: [UInt32: LedgerCounts]
 
@@ -37,6 +38,7 @@ package struct QueueMetrics: Sendable {
         self.counts = counts
         queues = try view.regionRows().map { QueueStatistics($0.0, $0.1) }
         limits = try view.totalLimits()
+        unqueuedWrites = view.superblock.unqueued.totalCount
         comparison = view.superblock.hasWAL ? try view.superblock.comparisonReport() : nil
     }
 
@@ -48,8 +50,9 @@ package struct QueueMetrics: Sendable {
             guard let (kind, help) = name.known else { continue }
             let samples: Samples =
                 switch name {
-                // This is the only metric that covers all queues together, so it has no `region` label.
+                // These two metrics cover all queues together, so they have no `region` label.
                 case .totalLimitRatio: [([], .real(limits.pressure(on: queues) ?? 0))]
+                case .unqueuedWrites: [([], .whole(unqueuedWrites))]
                 case .lostWrites: queues.flatMap(lost)
                 case .regionState, .awaitsReadmission: statuses.flatMap { $0.samples(name) }
                 default:

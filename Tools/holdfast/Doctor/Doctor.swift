@@ -9,7 +9,8 @@ struct Doctor: ParsableCommand {
         discussion: """
             This changes nothing, takes no lock, and works while another process has the store open. The exit code is \
             0 unless a check fails. Given the URL of a node, it checks the data and the regions, and reports every \
-            problem of the node's status.
+            problem of the node's status. Given the directory of a replica or a plug, it fails if that member has \
+            stopped, and warns if it has no quorum.
 
             Entries dropped by a limit and dead letters discarded with 'dlq drop' both count as dropped; 'holdfast \
             lost' lists them with the reason.
@@ -23,7 +24,7 @@ struct Doctor: ParsableCommand {
     @OptionGroup var format: FormatOption
 
     func run() throws {
-        argument.waitForReplica()
+        let member = MemberState(StoreLocation(argument.given), argument.waitForReplica())
         let store = argument.store
         let isRemote = RemoteNode.isURL(store)
         guard isRemote || FileSystem.exists(store + "/data.mdb") else {
@@ -33,6 +34,7 @@ struct Doctor: ParsableCommand {
         if isRemote {
             try examination.checkNode()
         } else {
+            if let member { examination.checkMember(member) }
             examination.checkEnvironment()
             examination.checkContents()
         }

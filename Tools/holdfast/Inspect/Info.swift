@@ -52,6 +52,7 @@ struct Info: ParsableCommand {
         var more = (snapshot?.fields ?? []) + Self.fields(superblock.unqueued) + machine.configuration.fields
         // New fields go last, because scripts may select the columns of CSV by number.
         more.append(Field("closedCleanly", shutdown?.isClean, as: "last shutdown", shutdown?.text))
+        if superblock.mode != .local { more += try Self.indices(reader) }
         try format.print(
             [
                 Field("store", argument.store), Field("uuid", superblock.store.description),
@@ -80,6 +81,17 @@ struct Info: ParsableCommand {
         }
     }
 
+    /// The index of a replica's last command, and the index after which its engine must deliver the log again.
+    private static func indices(_ reader: StoreReader) throws(HoldfastError) -> [Field] {
+        let (applied, processed) = try reader.withSnapshot { (view) throws(HoldfastError) in
+            (try view.lastCommandIndex(), view.superblock.processedIndex)
+        }
+        return [
+            Field("appliedIndex", applied, as: "applied index", "\(applied)"),
+            Field("durableIndex", max(applied, processed), as: "durable index", "\(max(applied, processed))"),
+        ]
+    }
+
     private static func fields(_ unqueued: [UnqueuedWrites]) -> [Field] {
         let objects = unqueued.map { record in
             JSON.object([
@@ -91,8 +103,10 @@ struct Info: ParsableCommand {
     }
 
     private func printMetrics() throws {
-        let reader = try argument.openReader()
-        let (size, user) = (try reader.size(), try StoreLocation(argument.given).owner())
+        let staleness = argument.waitForReplica()
+        let place = StoreLocation(argument.given)
+        let reader = try place.openReader()
+        let (size, user) = (try reader.size(), try place.owner())
         let exposition = try reader.withSnapshot { (view) throws(HoldfastError) in
             StoreExposition(
                 path: argument.store,
@@ -100,7 +114,8 @@ struct Info: ParsableCommand {
                 metrics: try QueueMetrics(view),
                 space: try view.space(),
                 fileBytes: size,
-                isOpen: user != nil
+                isOpen: user != nil,
+                member: MemberState(place, staleness)
             )
         }
         let output = Output()

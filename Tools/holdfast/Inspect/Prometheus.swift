@@ -11,7 +11,6 @@ enum ToolMetricName: String, CaseIterable {
     case lastTransaction = "holdfast_last_transaction"
     case fileBytes = "holdfast_data_file_bytes"
     case freeBytes = "holdfast_data_file_free_bytes"
-    case unqueuedWrites = "holdfast_unqueued_writes"
 
     /// The help text of the metric, which must match `Documentation/Metrics.md`.
     var help: String {
@@ -23,7 +22,6 @@ enum ToolMetricName: String, CaseIterable {
         case .lastTransaction: "The number of the last transaction that changed the store."
         case .fileBytes: "The size of the data file."
         case .freeBytes: "Bytes of pages that are free inside the data file."
-        case .unqueuedWrites: "Writes that a plug's application has committed, and that could not be queued."
         }
     }
 }
@@ -36,12 +34,18 @@ struct StoreExposition {
     var space: StoreView.Space
     var fileBytes: UInt64
     var isOpen: Bool
+    /// The state of the replica in the directory; nil for any other store.
+    var member: MemberState?
 
     /// The metrics in the Prometheus text format, which depends only on the store's state and the current time.
     var text: String {
         var exposition = Exposition()
         metrics.add(to: &exposition, state.machine.regions, now: state.now, namesRows: true)
         for name in ToolMetricName.allCases { exposition.add(name.rawValue, .gauge, help: name.help, samples(name)) }
+        if let member {
+            exposition.add(.stopped, member.failure != nil)
+            if let isReachable = member.isLogReachable { exposition.add(.logReachable, isReachable) }
+        }
         return exposition.text
     }
 
@@ -57,7 +61,6 @@ struct StoreExposition {
         case .lastTransaction: [([], .whole(space.lastTransaction))]
         case .fileBytes: [([], .whole(fileBytes))]
         case .freeBytes: [([], .whole(space.freeBytes))]
-        case .unqueuedWrites: [([], .whole(state.superblock.unqueued.reduce(0) { $0 &+ $1.count }))]
         }
     }
 

@@ -21,6 +21,8 @@ package struct MemberHealth: Sendable, Hashable, Codable {
     var hasLostCommands: Bool?
     /// The index of an early command that the member has applied, by which a plug finds that it has missed entries.
     var firstSessionIndex: UInt64?
+    /// True while a plug does the leader's work; a log that the replicas read themselves names its leader.
+    package var isLeading: Bool?
 
     /// Other releases read and write this JSON, so a key never changes, and a new property must be optional.
     private enum CodingKeys: String, CodingKey {
@@ -33,6 +35,7 @@ package struct MemberHealth: Sendable, Hashable, Codable {
         case log = "log"
         case hasLostCommands = "hasLostCommands"
         case firstSessionIndex = "firstSessionIndex"
+        case isLeading = "isLeading"
     }
 
     /// How long the member's work takes: the age of its unfinished work, or the mean of its recent slow operations.

@@ -14,6 +14,8 @@ struct ReplicaCondition: Sendable {
     var table: MemberTable
     /// When this member last published its report, on its steady clock; nil before the first one.
     var reportedAt: Int64?
+    /// When this member was created, on the same clock.
+    let startedAt: Int64
     /// The indices that other members have reached and this one has not, each with the time when it learned of that.
     ///
     /// Both the indices and the times increase.
@@ -26,7 +28,10 @@ struct ReplicaCondition: Sendable {
     /// Ten minutes of reports are far more than a stall needs.
     private static let backlogMax = 600
 
-    init(_ options: ReplicaOptions) { table = MemberTable(options) }
+    init(_ options: ReplicaOptions, at now: Int64) {
+        table = MemberTable(options)
+        startedAt = now
+    }
 
     /// Counts the entries that the members in `table` have, and this one lacks, as unfinished work.
     mutating func recordBacklog(applied: UInt64, now: Int64) {

@@ -61,6 +61,7 @@ extension Replica {
         }
         status.last.withLock { $0 = stored }
         status.ended.wakeAll()
+        await reportGauges()
         guard case .log(let log, let transport) = source else { return }
         rounds.number += 1
         guard rounds.number % Self.roundsPerDiscard == 0 else { return }

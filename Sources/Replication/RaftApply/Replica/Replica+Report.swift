@@ -61,7 +61,10 @@ extension Replica {
         health.heldIndex = transfer.index.map { max($0, stored.synced) }
         health.snapshotFailure = transfer.failure
         health.log = growth.withLock { $0.summary }
-        if case .callbacks = source { health.firstSessionIndex = stateMachine.holder.published.firstSessionIndex }
+        if case .callbacks = source {
+            health.firstSessionIndex = stateMachine.holder.published.firstSessionIndex
+            if isLeading { health.isLeading = true }
+        }
         report.health = health
         return report
     }

@@ -77,6 +77,7 @@ public final class Replica: Sendable {
     let applied: AppliedSignal
     let proposals: ProposalTable
     let consumers = ConsumerRegistry()
+    let gauges: StoreGauges
     let leases: LeaseTracker
     let whileLeading: (@Sendable (Replica) async throws -> Void)?
 
@@ -178,11 +179,12 @@ public final class Replica: Sendable {
         self.engine = engine
         self.source = source
         self.options = options
+        gauges = StoreGauges(stateMachine.store.options.metrics)
         leases = LeaseTracker(time)
         clock = LogClock(time, stateMachine.time, slackMilliseconds: options.reportMillisecondsMax)
         applied = AppliedSignal(stateMachine.applied.index)
         proposals = ProposalTable(options)
-        condition = Lock(ReplicaCondition(options))
+        condition = Lock(ReplicaCondition(options, at: clock.steadyMilliseconds))
         growth = Lock(LogGrowth(unmeasuredThrough: stateMachine.applied.index))
     }
 
@@ -227,6 +229,7 @@ public final class Replica: Sendable {
         applied.end()
         _ = try? await stateMachine.sync()
         guard let failure else { return }
+        gauges.report(.stopped, failure.code != .closed)
         await reportConfirmedLoss()
         throw failure
     }

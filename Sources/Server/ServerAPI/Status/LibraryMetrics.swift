@@ -1,4 +1,4 @@
-internal import Holdfast
+package import Holdfast
 private import HoldfastPlatform
 internal import HoldfastTextFormats
 internal import Metrics
@@ -6,8 +6,14 @@ internal import Metrics
 /// Makes `/metrics` include what the library measures in this process; call it once, before a store is opened.
 package func collectLibraryMetrics() { MetricsSystem.bootstrap(LibraryMetrics.shared) }
 
+extension StoreOptions {
+    /// Keeps the store's metrics for ``PlugMetrics``, apart from those of other stores in the process.
+    package mutating func collectMetricsSeparately() { metrics.backend = LibraryMetrics() }
+}
+
 /// A swift-metrics backend for those of the library's metrics that cannot be computed from the store.
 final class LibraryMetrics: MetricsFactory {
+    /// The backend of a node's process.
     static let shared = LibraryMetrics()
 
     private enum Shape {

@@ -5,13 +5,17 @@ internal import RaftApply
 
 /// The metrics of a node, in the text format of Prometheus.
 extension NodeAPI {
-    private static let growth = Lock(QueueGrowth())
     /// The timeout for reading from etcd, after which the cluster's metrics are omitted.
     private static let logMilliseconds: Int64 = 1000
 
     /// Returns all metrics; only with `namesRows` do labels contain the application's table names and primary keys.
     func metrics(namesRows: Bool) async throws -> String {
         var exposition = Exposition()
+        if let replicated = backend.replicated, replicated.failure != nil {
+            // The store of a stopped replica is out of date, and may be unreadable.
+            replicated.addState(to: &exposition)
+            return exposition.text
+        }
         async let queues = observer.metrics()
         let facts = try await observer.facts()
         let (view, stored, server) = (facts.view, try await queues, facts.server)
@@ -20,7 +24,8 @@ extension NodeAPI {
         backend.replicated?.add(to: &exposition, progress, takesWrites: progress != nil && failure == nil)
         let status = try ClusterStatus(try await status(facts, progress, writeFailure: failure, asksLeader: false))
         exposition.add(problems: status.problems("").map(\.kind))
-        LibraryMetrics.shared.add(to: &exposition, regions: view.queues.map(\.region), isSending: backend.isSending)
+        let library = backend.target?.store.options.metrics.backend as? LibraryMetrics ?? .shared
+        library.add(to: &exposition, regions: view.queues.map(\.region), isSending: backend.isSending)
         stored?.add(to: &exposition, view.machine?.statuses ?? [], now: backend.time, namesRows: namesRows)
         addDeployment(view, to: &exposition)
         addProblems(view, stored?.comparison, to: &exposition)
@@ -92,7 +97,7 @@ extension NodeAPI {
             .gauge,
             help: "The increase in the number of queued entries over the last minute.",
             view.queues.map { queue in
-                ([("region", queue.region.rawValue)], .whole(Self.growth.withLock { $0.record(queue, now: now) }))
+                ([("region", queue.region.rawValue)], .whole(growth.withLock { $0.record(queue, now: now) }))
             }
         )
     }
@@ -132,10 +137,6 @@ extension Exposition {
         )
     }
 
-    mutating func add(logTakesWrites: Bool) {
-        add("holdfast_log_reachable", "1 while etcd accepts writes from this replica.", logTakesWrites ? 1 : 0)
-    }
-
     /// Adds a gauge without labels.
     fileprivate mutating func add(_ name: String, _ help: String, _ value: UInt64) {
         add(name, .gauge, help: help, [([], .whole(value))])
@@ -143,20 +144,20 @@ extension Exposition {
 }
 
 extension ReplicaBackend {
-    fileprivate func add(to exposition: inout Exposition, _ progress: ClusterProgress?, takesWrites: Bool) {
+    fileprivate func addState(to exposition: inout Exposition) {
         exposition.add("holdfast_replica_applied_index", "The index of the last applied log entry.", appliedIndex)
-        exposition.add(
-            "holdfast_replica_stopped",
-            "1 if the replica has stopped; its log has the reason.",
-            failure == nil ? 0 : 1
-        )
+        exposition.add(.stopped, failure != nil)
         exposition.add("holdfast_replica_leading", "1 while this replica is the leader.", replica.isLeading ? 1 : 0)
+    }
+
+    fileprivate func add(to exposition: inout Exposition, _ progress: ClusterProgress?, takesWrites: Bool) {
+        addState(to: &exposition)
         exposition.add(
             "holdfast_replica_trim_failing",
             "1 while this replica cannot trim the log or compact etcd, which therefore grows.",
             replica.trimFailure == nil ? 0 : 1
         )
-        exposition.add(logTakesWrites: takesWrites)
+        exposition.add(.logReachable, takesWrites)
         exposition.add(
             "holdfast_etcd_quota_ratio",
             .gauge,

@@ -51,41 +51,81 @@ extension RegionStatus {
         default: []
         }
     }
+}
 
-    /// Reports whether the comparison has found a difference in the region's database.
-    ///
-    /// swift-metrics keeps a series until it is destroyed, so this gauge has no labels for the table and the range.
-    package func report(rowsDiffer: Bool) {
-        Gauge(label: ComparisonReport.metricName, dimensions: [("region", region.rawValue)]).record(rowsDiffer ? 1 : 0)
-    }
+/// The gauges about a member of a cluster itself.
+package enum ReplicaMetricName: String, CaseIterable, Sendable {
+    case stopped = "holdfast_replica_stopped"
+    case logReachable = "holdfast_log_reachable"
 
-    /// Reports the gauges of the region's state.
-    package func report() {
-        for name in [MetricName.regionState, .awaitsReadmission] {
-            for (labels, value) in samples(name) {
-                Gauge(label: name.rawValue, dimensions: labels).record(value.number)
-            }
+    package var help: String {
+        switch self {
+        case .stopped: "1 if the replica has stopped; its log has the reason."
+        case .logReachable: "1 while the replicated log accepts writes from this replica."
         }
     }
 }
 
-/// The gauges of one store's queues, which the controller updates in each round of its periodic work (`tick`).
-package struct QueueGauges: Sendable {
+/// The gauges of one controller or replica, which its periodic work updates.
+///
+/// A gauge is created for each value, so that it also reaches a backend that was bootstrapped after the store opened.
+package struct StoreGauges: Sendable {
+    private let scope: MetricScope
     private let growth = Lock(QueueGrowth())
+    /// The gauges that were reported for each region, by name and labels.
+    private let reported = Lock<[RegionID: [[String]: Gauge]]>([:])
 
-    package init() {}
+    package init(_ scope: MetricScope) { self.scope = scope }
 
-    /// Reports the fraction of the store-wide limits that all queues together use; nil means no limits, and is reported
-    /// as 0.
-    package func report(total use: Double?) {
-        Gauge(label: MetricName.totalLimitRatio.rawValue).record(use ?? 0)
+    private func record(_ value: Double, _ name: String, _ labels: MetricScope.Labels, of region: RegionID) {
+        let gauge = scope.gauge(name, labels)
+        gauge.record(value)
+        reported.withLock { $0[region, default: [:]][[name] + labels.map(\.1)] = gauge }
     }
 
-    /// Updates all gauges of one queue from its statistics.
-    package func report(_ queue: QueueStatistics, now: Timestamp) {
-        for name in MetricName.allCases {
-            if let value = name.value(of: queue, now: now) { name.gauge(queue.region).record(value.number) }
+    /// Updates the gauges of all queues, and removes those of the regions that no longer have one.
+    package func report(_ queues: [QueueStatistics], _ limits: TotalLimits, now: Timestamp) {
+        guard scope.isCollected else { return }
+        scope.gauge(MetricName.totalLimitRatio.rawValue).record(limits.pressure(on: queues) ?? 0)
+        for queue in queues {
+            let (region, labels) = (queue.region, queue.region.metricLabels)
+            for name in MetricName.allCases {
+                if let value = name.value(of: queue, now: now) {
+                    record(value.number, name.rawValue, labels, of: region)
+                }
+            }
+            let added = growth.withLock { $0.record(queue, now: now) }
+            record(Double(added), MetricName.queueGrowth.rawValue, labels, of: region)
         }
-        MetricName.queueGrowth.gauge(queue.region).record(growth.withLock { $0.record(queue, now: now) })
+        let stale = reported.withLock { reported in
+            Set(reported.keys).subtracting(queues.map(\.region)).compactMap { reported.removeValue(forKey: $0) }
+        }
+        for gauge in stale.flatMap(\.values) { gauge.destroy() }
     }
+
+    /// Updates the gauges of a region's state.
+    ///
+    /// `rowsDiffer`: Whether the comparison has found a difference; nil without write-ahead replication. That gauge has
+    /// no labels for the table and the range, because their series would accumulate.
+    package func report(_ status: RegionStatus, rowsDiffer: Bool?) {
+        guard scope.isCollected else { return }
+        for name in [MetricName.regionState, .awaitsReadmission] {
+            for (labels, value) in status.samples(name) {
+                record(value.number, name.rawValue, labels, of: status.region)
+            }
+        }
+        guard let rowsDiffer else { return }
+        record(rowsDiffer ? 1 : 0, ComparisonReport.metricName, status.region.metricLabels, of: status.region)
+    }
+
+    package func report(_ unqueued: [UnqueuedWrites]) {
+        scope.gauge(MetricName.unqueuedWrites.rawValue).record(Double(unqueued.totalCount))
+    }
+
+    package func report(_ name: ReplicaMetricName, _ value: Bool) { scope.gauge(name.rawValue).record(value ? 1 : 0) }
+}
+
+extension [UnqueuedWrites] {
+    /// The number of writes for all regions together.
+    package var totalCount: UInt64 { reduce(0) { $0 &+ $1.count } }
 }

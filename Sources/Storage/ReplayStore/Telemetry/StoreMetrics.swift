@@ -1,5 +1,5 @@
 internal import Metrics
-package import RegionFailover
+internal import RegionFailover
 internal import ReplayFormat
 
 /// The names of all metrics that Holdfast reports.
@@ -40,6 +40,8 @@ package enum MetricName: String, CaseIterable, Sendable {
     case awaitsReadmission = "holdfast_awaits_readmission"
     // The usage of the limits on all queues together.
     case totalLimitRatio = "holdfast_total_limit_ratio"
+    // The writes that a plug could not queue, for all regions together.
+    case unqueuedWrites = "holdfast_unqueued_writes"
     // The delivery of each region's queue.
     case sentWrites = "holdfast_replay_sent_writes_total"
     case redeliveredWrites = "holdfast_replay_redelivered_writes_total"
@@ -49,20 +51,6 @@ package enum MetricName: String, CaseIterable, Sendable {
     case rateLimit = "holdfast_replay_rate_limit"
     case secondsToDrained = "holdfast_replay_seconds_to_drained"
     case primaryBlockedSeconds = "holdfast_primary_blocked_seconds"
-
-    /// The counter for a region.
-    ///
-    /// `reason`: Why entries were lost; nil for a metric without this dimension.
-    fileprivate func counter(_ region: RegionID, reason: LostRow.Reason? = nil) -> Counter {
-        Counter(
-            label: rawValue,
-            dimensions: [("region", region.rawValue)] + (reason.map { [("reason", $0.name)] } ?? [])
-        )
-    }
-
-    func gauge(_ region: RegionID) -> Gauge {
-        Gauge(label: rawValue, dimensions: [("region", region.rawValue)])
-    }
 }
 
 /// The metrics of the writer thread.
@@ -105,11 +93,19 @@ struct StoreMetrics: Sendable {
         }
     }
 
-    private let commits = Counter(label: MetricName.commits.rawValue)
-    private let transactionDuration = Metrics.Timer(label: MetricName.transactionSeconds.rawValue)
-    private let syncDuration = Metrics.Timer(label: MetricName.syncSeconds.rawValue)
-    private let calls = Recorder(label: MetricName.callsPerCommit.rawValue)
-    private let refused = Counter(label: MetricName.refusedCalls.rawValue)
+    private let commits: Counter
+    private let transactionDuration: Metrics.Timer
+    private let syncDuration: Metrics.Timer
+    private let calls: Recorder
+    private let refused: Counter
+
+    init(_ scope: MetricScope) {
+        commits = scope.counter(.commits)
+        transactionDuration = scope.timer(.transactionSeconds)
+        syncDuration = scope.timer(.syncSeconds)
+        calls = scope.recorder(.callsPerCommit)
+        refused = scope.counter(.refusedCalls)
+    }
 
     /// Reports a transaction that has become durable.
     ///
@@ -129,6 +125,7 @@ struct StoreMetrics: Sendable {
 /// The counters of one queue, created once, since creating a counter takes longer than incrementing it.
 struct QueueCounters: Sendable {
     private let region: RegionID
+    private let scope: MetricScope
     private let counters: [Counter]
 
     /// The metrics that one transaction can change, in the order of ``StoreMetrics/Tally/amounts``.
@@ -137,9 +134,10 @@ struct QueueCounters: Sendable {
         .parkedWrites, .retriedWrites, .discardedWrites,
     ]
 
-    init(_ region: RegionID) {
+    init(_ region: RegionID, _ scope: MetricScope) {
         self.region = region
-        counters = Self.names.map { $0.counter(region) }
+        self.scope = scope
+        counters = Self.names.map { scope.counter($0, region.metricLabels) }
     }
 
     /// Adds the changes of a durable transaction to the counters.
@@ -149,55 +147,8 @@ struct QueueCounters: Sendable {
             counters[index].increment(by: Int64(clamping: amounts[index]))
         }
         for lost in tally.lost {
-            MetricName.lostWrites.counter(region, reason: lost.reason).increment(by: Int64(clamping: lost.entries))
+            let labels = region.metricLabels + [("reason", lost.reason.name)]
+            scope.counter(.lostWrites, labels).increment(by: Int64(clamping: lost.entries))
         }
-    }
-}
-
-/// The metrics of the replay to one region.
-package struct ReplayMetrics: Sendable {
-    private let sent: Counter
-    private let redelivered: Counter
-    private let failures: Counter
-    private let duration: Metrics.Timer
-    private let batch: Gauge
-    private let rate: Gauge
-    private let toDrained: Gauge
-    private let blockedSeconds: Gauge
-
-    package init(_ region: RegionID) {
-        sent = MetricName.sentWrites.counter(region)
-        redelivered = MetricName.redeliveredWrites.counter(region)
-        failures = MetricName.failedSends.counter(region)
-        duration = Metrics.Timer(label: MetricName.sendSeconds.rawValue, dimensions: [("region", region.rawValue)])
-        batch = MetricName.batchEntries.gauge(region)
-        rate = MetricName.rateLimit.gauge(region)
-        toDrained = MetricName.secondsToDrained.gauge(region)
-        blockedSeconds = MetricName.primaryBlockedSeconds.gauge(region)
-    }
-
-    /// Counts the `entries` of a batch that is about to be sent, of which `repeated` have been sent before.
-    package func recordSend(_ entries: Int, repeated: UInt64) {
-        sent.increment(by: entries)
-        if repeated > 0 { redelivered.increment(by: Int64(clamping: repeated)) }
-    }
-
-    /// Reports how long a successful send took.
-    package func recordDelivery(milliseconds: Int64) { duration.recordMilliseconds(milliseconds) }
-
-    /// Counts a failed send.
-    package func countFailure() { failures.increment() }
-
-    /// Reports for how long the region, as the primary, has been unable to confirm writes.
-    package func blocked(milliseconds: Int64) { blockedSeconds.record(Double(milliseconds) / 1000) }
-
-    /// Reports the replay's current rate limit and batch size, and the estimated time to empty the queue at its recent
-    /// speed.
-    ///
-    /// `rate`: The rate limit in entries per second; nil for no limit, which is reported as 0.
-    package func recordPace(rate current: Double?, batch entries: Int, secondsToDrained: Double?) {
-        batch.record(entries)
-        rate.record(current ?? 0)
-        toDrained.record(secondsToDrained ?? -1)
     }
 }

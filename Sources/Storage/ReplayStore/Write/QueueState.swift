@@ -16,7 +16,8 @@ package final class QueueState {
     private var seenByOrigin: [RegionID: DeduplicationState] = [:]
     /// The most recently used element of `seen`, cached because the next append usually has the same origin.
     private var lastSeen: DeduplicationState?
-    lazy var counters = QueueCounters(region)
+    /// Nil until a transaction has changed the queue.
+    var counters: QueueCounters?
     /// The index of the queue's version in ``QueueSignal``; nil until its first change.
     var signalIndex: Int?
     /// A cache of the decoded head block, which successive small acknowledgements would otherwise decode repeatedly.

@@ -2,12 +2,20 @@ import Glibc
 import Holdfast
 import HoldfastPlatform
 import HoldfastStoreTools
+import HoldfastTextFormats
+import RaftApply
 
 // The library's advice assumes a directory that can be repaired or changed, so a snapshot needs its own.
 
 extension PlugSnapshot {
     /// Says why the running subcommand cannot use the file at `path`; nil if the usual message is right.
     static func refusal(of path: String) -> (message: String, next: String?)? {
+        if let snapshot = newest(in: path) {
+            let message =
+                "'\(path)' is not a store, but contains the snapshot of a RaftPlug. Give that file, '\(snapshot)'."
+            let isRead = subcommands.contains(HoldfastTool.subcommand ?? "")
+            return (message, isRead ? Advice.typedCommand(replacing: [path: snapshot]) : nil)
+        }
         guard let file = try? File(regular: path, O_RDONLY) else { return nil }
         if let snapshot = try? PlugSnapshot(recognising: path), snapshot.trailer != nil {
             let message =
@@ -22,6 +30,12 @@ extension PlugSnapshot {
         }
         // `restore` recognises more kinds of files.
         if HoldfastTool.subcommand == "restore" { return nil }
+        if let format = FileKind.compression(of: (try? file.read(atMost: 16)) ?? []) {
+            let message =
+                "'\(path)' is compressed with \(format.name). Decompress it, and give the result if that is the "
+                + "snapshot of a RaftPlug. If it is an archive, extract it first."
+            return (message, "\(format.command) < \(shellQuoted(path)) > snapshot-decompressed")
+        }
         let advice =
             hasDataFile(file, at: 0)
             ? "If it is a store's data file, give a directory that has it under the name data.mdb."
@@ -30,6 +44,23 @@ extension PlugSnapshot {
             "'\(path)' is not a directory, so it is not a store. Nor does it end with the trailer of a RaftPlug's "
             + "snapshot. \(advice)"
         return (message, nil)
+    }
+
+    /// The path of the snapshot with the highest index in a directory, or in one of its subdirectories.
+    ///
+    /// Many engines keep each snapshot in a directory of its own. Only the first few files are examined.
+    private static func newest(in directory: String) -> String? {
+        func entries(_ path: String) -> [String] {
+            let prefix = path.hasSuffix("/") ? path : path + "/"
+            return ((try? FileSystem.names(in: path)) ?? []).sorted().prefix(32).map { prefix + $0 }
+        }
+        let files = entries(directory).flatMap { FileSystem.isDirectory($0) ? entries($0) : [$0] }
+        let found = files.prefix(128).compactMap { path -> (path: String, index: UInt64)? in
+            guard let file = try? File(regular: path, O_RDONLY), let (trailer, _) = try? SnapshotFile.find(in: file)
+            else { return nil }
+            return (path, max(trailer.manifest.index, trailer.processedIndex ?? 0))
+        }
+        return found.max { $0.index < $1.index }?.path
     }
 
     /// A shell command that copies the store's data into a new directory.

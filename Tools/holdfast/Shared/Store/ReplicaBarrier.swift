@@ -11,6 +11,8 @@ struct Staleness {
     var reason: String
     /// Whether a retry can succeed; false if the replica has no control socket that this user can use.
     var isTemporary: Bool
+    /// The error of the request to the replica; nil if none could be sent.
+    var cause: HoldfastError?
 
     /// Throws if a retry could bring the replica up to date; for commands whose output must be a complete copy.
     ///
@@ -64,7 +66,11 @@ extension StoreLocation {
             return nil
         } catch {
             let cause = error.code == .outcomeUnknown ? "It did not respond." : error.message
-            return Staleness(reason: "the replica could not confirm that it is up to date. \(cause)", isTemporary: true)
+            return Staleness(
+                reason: "the replica could not confirm that it is up to date. \(cause)",
+                isTemporary: true,
+                cause: error
+            )
         }
     }
 }
