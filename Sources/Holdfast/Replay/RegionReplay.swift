@@ -271,8 +271,8 @@ final class RegionReplay: Sendable {
     }
 
     func batch(of head: ReplayStore.Head, attempt: Int, claim: UInt64) -> ReplayBatch {
-        ReplayBatch(region: region, attempt: attempt, head: head, store: queues.ownStore, claim: claim) { [queues] in
-            queues.now
+        ReplayBatch(region: region, attempt: attempt, head: head, epoch: queues.ownStore?.epoch ?? head.epoch) {
+            [queues] (batch) async throws(HoldfastError) in try await queues.acknowledge(batch, claim: claim)
         }
     }
 

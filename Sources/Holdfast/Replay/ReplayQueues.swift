@@ -105,6 +105,16 @@ extension ReplayQueues {
     func execute(_ command: FailoverCommand) async throws(HoldfastError) -> FailoverOutcome {
         try await execute(command, adding: [])
     }
+
+    /// Acknowledges a batch for a consumer that has claimed its queue with the number `claim`.
+    package func acknowledge(_ batch: ReplayBatch, claim: UInt64) async throws(HoldfastError) -> AcknowledgeReceipt {
+        try ownStore?.checkClaim(batch.region, claim)
+        let outcome = try await execute(
+            .acknowledge(batch.region, through: batch.through, batch: batch.sent, ifEpoch: nil)
+        )
+        guard case .acknowledged(let receipt) = outcome else { throw FailoverOutcome.wrong }
+        return receipt
+    }
 }
 
 /// A phase of the replay that does not use the store.

@@ -1,5 +1,5 @@
 /// Recognises input files that are not JSON, such as archives and spreadsheets, by their first bytes.
-enum FileKind {
+package enum FileKind {
     private static let packed: [(beginning: [UInt8], name: String, command: String)] = [
         ([0x1F, 0x8B], "gzip", "gzip -dc"), ([0x28, 0xB5, 0x2F, 0xFD], "zstd", "zstd -dc"),
         (Array("BZh".utf8), "bzip2", "bzip2 -dc"), ([0xFD, 0x37, 0x7A, 0x58, 0x5A, 0], "xz", "xz -dc"),
@@ -18,9 +18,14 @@ enum FileKind {
 
     private static let sheet = "Export the sheet as CSV in UTF-8, and convert its rows to JSON objects."
 
+    /// The format in which a file that starts with `bytes` is compressed, and a command that decompresses it.
+    package static func compression(of bytes: [UInt8]) -> (name: String, command: String)? {
+        packed.first { bytes.starts(with: $0.beginning) }.map { ($0.name, $0.command) }
+    }
+
     /// The kind of an input that starts with `bytes`; nil if it may be text.
     static func detectBinary(_ bytes: [UInt8]) -> ForeignInput? {
-        if let kind = packed.first(where: { bytes.starts(with: $0.beginning) }) {
+        if let kind = compression(of: bytes) {
             return ForeignInput(
                 what: "compressed with \(kind.name)",
                 advice: "Unpack it first: \(kind.command) FILE | holdfast ... -"

@@ -23,28 +23,25 @@ public struct ReplayBatch: Sendable {
     package let queue: UInt32
     /// The total number of the queue's entries that had been dropped or lost when the batch was read.
     package let gone: UInt64
-    /// The store that the batch came from; nil if the command-line tool received it from a running service.
-    let store: ReplayStore?
-    let claim: UInt64
-    package let now: @Sendable () -> Timestamp
+    private let acknowledging: Acknowledging
+
+    /// Removes a batch from the queue that it was read from.
+    package typealias Acknowledging = @Sendable (ReplayBatch) async throws(HoldfastError) -> AcknowledgeReceipt
 
     package init(
         region: RegionID,
-        attempt: Int,
+        attempt: Int = 1,
         head: ReplayStore.Head,
-        store: ReplayStore?,
-        claim: UInt64,
-        now: @escaping @Sendable () -> Timestamp
+        epoch: UInt64,
+        acknowledging: @escaping Acknowledging
     ) {
         self.region = region
         entries = head.entries
         self.attempt = attempt
         queue = head.queue
         gone = head.gone
-        epoch = store?.epoch ?? head.epoch
-        self.store = store
-        self.claim = claim
-        self.now = now
+        self.epoch = epoch
+        self.acknowledging = acknowledging
     }
 
     /// Confirms that the region has received every entry of the batch, and removes them from the queue.
@@ -54,17 +51,11 @@ public struct ReplayBatch: Sendable {
     /// once, and a receiver that must not apply a write twice has to deduplicate by its identity.
     ///
     /// - Throws: ``HoldfastError``, with `closed` or `poisoned`, or with ``HoldfastError/Code-swift.struct/staleToken``
-    ///   if the region was removed after the batch had been read.
+    ///   if the region was removed after the batch had been read. A replicated controller can also throw an error of
+    ///   its proposal, such as `outcomeUnknown`.
     /// - Complexity: One transaction and one sync, which concurrent calls share through group commit.
     @discardableResult
-    public func acknowledge() async throws(HoldfastError) -> AcknowledgeReceipt {
-        guard let store else { throw GroupCommit.closed }
-        try store.checkClaim(region, claim)
-        let (region, through, sent, now) = (region, through, sent, now)
-        return try await store.transact(isShort: true) { (transaction) throws(HoldfastError) in
-            try transaction.acknowledge(region, through: through, of: sent, now: now())
-        }
-    }
+    public func acknowledge() async throws(HoldfastError) -> AcknowledgeReceipt { try await acknowledging(self) }
 
     /// The batch's queue number and entry counts, which the transaction that acknowledges it needs.
     package var sent: SentBatch { SentBatch(queue: queue, entries: UInt32(clamping: entries.count), goneBefore: gone) }
@@ -84,11 +75,20 @@ public struct ReplayBatches: AsyncSequence, Sendable {
     /// A batch of entries.
     public typealias Element = ReplayBatch
 
-    let store: ReplayStore
-    let region: RegionID
-    let entriesMax: Int
-    let bytesMax: Int
-    let now: @Sendable () -> Timestamp
+    private let region: RegionID
+    private let claim: @Sendable () async throws(HoldfastError) -> QueueClaim
+    private let read: @Sendable (_ claim: UInt64) async throws(HoldfastError) -> ReplayBatch
+
+    /// `read`: Returns the entries at the head of the queue, which are none if it is empty.
+    package init(
+        region: RegionID,
+        claim: @escaping @Sendable () async throws(HoldfastError) -> QueueClaim,
+        read: @escaping @Sendable (_ claim: UInt64) async throws(HoldfastError) -> ReplayBatch
+    ) {
+        self.region = region
+        self.claim = claim
+        self.read = read
+    }
 
     /// Creates the iterator, which claims the queue when it reads its first batch.
     public func makeAsyncIterator() -> Iterator { Iterator(batches: self) }
@@ -104,16 +104,11 @@ public struct ReplayBatches: AsyncSequence, Sendable {
 
         /// The entries at the head of the queue; nil when it is empty.
         public mutating func next() async throws(HoldfastError) -> ReplayBatch? {
-            let claim = if let held = self.claim { held } else { try batches.store.claimQueue(batches.region) }
+            let claim = if let held = self.claim { held } else { try await batches.claim() }
             self.claim = claim
-            let head = try await batches.store.readHead(
-                batches.region,
-                entriesMax: batches.entriesMax,
-                bytesMax: batches.bytesMax,
-                now: batches.now
-            )
-            guard !head.entries.isEmpty else { return nil }
-            let first = head.entries.firstPosition
+            var batch = try await batches.read(claim.number)
+            guard !batch.entries.isEmpty else { return nil }
+            let first = batch.first
             // Returning nil would tell the caller that the queue is empty.
             if first == lastFirst, Task.isCancelled {
                 throw HoldfastError(
@@ -124,14 +119,8 @@ public struct ReplayBatches: AsyncSequence, Sendable {
             }
             attempt = first == lastFirst ? attempt + 1 : 1
             lastFirst = first
-            return ReplayBatch(
-                region: batches.region,
-                attempt: attempt,
-                head: head,
-                store: batches.store,
-                claim: claim.number,
-                now: batches.now
-            )
+            batch.attempt = attempt
+            return batch
         }
 
         /// The entries at the head of the queue; nil when it is empty.
@@ -205,7 +194,18 @@ extension ReplayStore {
         bytesMax: Int,
         now: @escaping @Sendable () -> Timestamp
     ) -> ReplayBatches {
-        ReplayBatches(store: self, region: region, entriesMax: max(1, entriesMax), bytesMax: bytesMax, now: now)
+        ReplayBatches(region: region) { () throws(HoldfastError) in
+            try self.claimQueue(region)
+        } read: { (claim) async throws(HoldfastError) in
+            let head = try await self.readHead(region, entriesMax: max(1, entriesMax), bytesMax: bytesMax, now: now)
+            return ReplayBatch(region: region, head: head, epoch: self.epoch) { (batch) async throws(HoldfastError) in
+                try self.checkClaim(region, claim)
+                let (region, through, sent) = (batch.region, batch.through, batch.sent)
+                return try await self.transact(isShort: true) { (transaction) throws(HoldfastError) in
+                    try transaction.acknowledge(region, through: through, of: sent, now: now())
+                }
+            }
+        }
     }
 
     /// The result of reading a queue from its first unacknowledged entry, or from a later position.

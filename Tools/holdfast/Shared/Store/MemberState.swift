@@ -42,7 +42,8 @@ enum MemberState {
     var isLogReachable: Bool? {
         switch self {
         case .current: true
-        case .unconfirmed(let staleness): staleness.cause?.isOutage == true ? false : nil
+        case .unconfirmed(let staleness):
+            [.logUnavailable, .outcomeUnknown].contains(staleness.cause?.code) ? false : nil
         case .stopped, .notRunning: nil
         }
     }

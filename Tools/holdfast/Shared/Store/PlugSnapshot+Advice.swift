@@ -13,8 +13,7 @@ extension PlugSnapshot {
         if let snapshot = newest(in: path) {
             let message =
                 "'\(path)' is not a store, but contains the snapshot of a RaftPlug. Give that file, '\(snapshot)'."
-            let isRead = subcommands.contains(HoldfastTool.subcommand ?? "")
-            return (message, isRead ? Advice.typedCommand(replacing: [path: snapshot]) : nil)
+            return (message, Advice.typedCommand(replacing: [path: snapshot]))
         }
         guard let file = try? File(regular: path, O_RDONLY) else { return nil }
         if let snapshot = try? PlugSnapshot(recognising: path), snapshot.trailer != nil {
