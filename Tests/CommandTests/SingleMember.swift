@@ -49,6 +49,9 @@ final class SingleMember: Sendable {
         return try commit { try plug.apply(appending: [.put(key, "v")], to: [region], at: $0, time: now) }
     }
 
+    /// Passes an entry of the application to the plug, which stops it.
+    func commitForeignEntry() { commit { plug.apply("set colour blue".utf8, at: $0) } }
+
     /// Runs the tool on another thread, because the member needs the cooperative pool to respond to it.
     @discardableResult
     func tool(_ subcommand: String, _ arguments: String...) async throws -> Tool.Outcome {
