@@ -12,6 +12,9 @@ static const char *const eu[] = {"eu"};
 static const holdfast_write blue = {.key = "k", .key_size = 1, .value = "blue", .value_size = 4};
 static const char *const batch = TEXT(batch {"region":"eu"});
 
+// Whether the member's metrics have this line, written as in a JSON string.
+#define REPORTS(member, line) answers(member, "metrics {}", "\\n" line "\\n")
+
 static void invalid_options_open_nothing(void) {
 #define WITH(...) TEXT({"path":"never","cluster":"c","name":"n", __VA_ARGS__})
     const char *const invalid[] = {
@@ -157,7 +160,28 @@ static void a_foreign_entry_stops_the_member(void) {
     FAILS("unknownCommand", holdfast_apply(member.plug, 2, NULL, 0));
     FAILS("unknownCommand", holdfast_apply_append(member.plug, 3, 0, &blue, 1, eu, 1));
     FAILS("unknownCommand", holdfast_snapshot(member.plug, "refused"));
+    CHECK(REPORTS(&member, "holdfast_replica_stopped 1") && !answers(&member, "metrics {}", "holdfast_queue_entries"));
     stop(&member);
+    CHECK(access("foreign/REPLICA_STOPPED", F_OK) == 0);
+}
+
+static void each_member_has_its_own_metrics(void) {
+    static host busy, idle;
+    start(&busy, "busy", "");
+    start(&idle, "idle", "");
+    CHECK(REPORTS(&idle, "holdfast_replica_stopped 0"));
+    deploy(&busy);
+    deploy(&idle);
+    const char *const regions[] = {"eu", "europe"};
+    commit(&busy, blue, regions, 2);
+    CHECK(REPORTS(&busy, "holdfast_queue_entries{region=\\\"eu\\\"} 1"));
+    CHECK(REPORTS(&idle, "holdfast_queue_entries{region=\\\"eu\\\"} 0"));
+    CHECK(REPORTS(&busy, "holdfast_unqueued_writes 1") && REPORTS(&idle, "holdfast_unqueued_writes 0"));
+    // The process counts these bytes, whereas the figures above are read from the store.
+    CHECK(REPORTS(&busy, "holdfast_accepted_bytes_total{region=\\\"eu\\\"} 5"));
+    CHECK(!REPORTS(&idle, "holdfast_accepted_bytes_total{region=\\\"eu\\\"} 5"));
+    stop(&busy);
+    stop(&idle);
 }
 
 static void the_leader_delivers(const char *url) {
@@ -278,6 +302,7 @@ int main(int count, char **arguments) {
     committed_writes_are_queued();
     snapshots_carry_the_queues();
     a_foreign_entry_stops_the_member();
+    each_member_has_its_own_metrics();
     the_leader_delivers(arguments[1]);
     failed_proposals_are_retried();
     closing_ends_waiting_calls_and_tickets();
