@@ -44,19 +44,20 @@ extension Disk {
         let moments = files.flatMap { $0.pending.map(\.event) } + directories.values.flatMap { $0.pending.map(\.event) }
         let moment = moments.sorted().randomElement(using: &random) ?? 0
         var image = DiskImage()
-        add(root, remainder: remainder, moment: moment, torn: torn, to: &image, using: &random)
+        add(root, as: root, remainder: remainder, moment: moment, torn: torn, to: &image, using: &random)
         return image
     }
 
     private func add(
-        _ path: String,
+        _ key: String,
+        as path: String,
         remainder: Remainder,
         moment: Int,
         torn: Int?,
         to image: inout DiskImage,
         using random: inout SplitMix64
     ) {
-        guard let directory = directories[path] else { return }
+        guard let directory = directories[key] else { return }
         var names = directory.names
         for pending in Self.prefix(directory.pending, by: \.event, remainder: remainder, moment: moment, using: &random)
         {
@@ -65,9 +66,9 @@ extension Disk {
         for (name, node) in names.sorted(by: { $0.key < $1.key }) {
             let child = "\(path)/\(name)"
             switch node {
-            case .directory:
+            case .directory(let childKey):
                 image.directories.append(String(child.dropFirst(root.count)))
-                add(child, remainder: remainder, moment: moment, torn: torn, to: &image, using: &random)
+                add(childKey, as: child, remainder: remainder, moment: moment, torn: torn, to: &image, using: &random)
             case .file(let number):
                 image.files[String(child.dropFirst(root.count))] = bytes(
                     of: files[number],
