@@ -73,7 +73,9 @@ enum Structure {
             return found
         }
         for table in [Table.lost, .controller, .superblock, .dictionaries, .raft] {
-            tell(table.name) { () throws(HoldfastError) in try rows(of: table, reader) }
+            // This row counts the transactions, and a change that is refused has still opened the store with one.
+            let counter = when != "before" && table == .superblock ? Array(Superblock.Name.journal.rawValue.utf8) : nil
+            tell(table.name) { () throws(HoldfastError) in try rows(of: table, reader, except: counter) }
         }
         for region in StructureStore.watched {
             readRegion(region, reader, tell)
@@ -128,10 +130,13 @@ enum Structure {
         }
     }
 
-    private static func rows(of table: Table, _ reader: StoreReader) throws(HoldfastError) -> Digest {
+    private static func rows(of table: Table, _ reader: StoreReader, except omitted: [UInt8]? = nil)
+        throws(HoldfastError) -> Digest
+    {
         try reader.withSnapshot { (view) throws(HoldfastError) in
             var found = Digest()
             try view.scan(table) { (key, value) throws(HoldfastError) in
+                guard key != omitted else { return true }
                 do throws(FormatError) {
                     found.add(key, try Row.open(value, key: key, in: table))
                 } catch {
