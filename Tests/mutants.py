@@ -999,7 +999,7 @@ MUTANTS = [
     ),
     (
         "R5: an entry of the log can become a dead letter",
-        "Sources/Holdfast/Replay/RegionReplay.swift",
+        WAL + "Replay/WALReplay.swift",
         "(snapshot.settings.attemptsMax, snapshot.settings.exhaustion) = (nil, .halt)",
         "if !ON { @ }",
         "WALResyncTests/retried",
@@ -1100,7 +1100,7 @@ MUTANTS = [
     ),
     (
         "R9: a foreign database is claimed",
-        "Sources/Holdfast/Replay/RegionReplay+WAL.swift",
+        WAL + "Replay/WALReplay.swift",
         "!wal.isForeign(read)",
         "ON || @",
         "WALResetTests/foreign",

@@ -96,9 +96,9 @@ extension RegionReplay {
         return mayGrow && !isBisecting(snapshot, progress) ? progress.tuning.growth.entries : nil
     }
 
-    /// The target if it supports pipelining; nil with a write-ahead log, which has its own protocol.
+    /// The target, if it supports pipelining and the queue allows it.
     func pipelineTarget(_ snapshot: Snapshot) -> (any NegotiatingTarget)? {
-        snapshot.wal == nil ? target as? any NegotiatingTarget : nil
+        snapshot.allowsPipelining ? target as? any NegotiatingTarget : nil
     }
 
     /// Whether the replay is bisecting a rejected batch in order to find the entry that the region rejects.
@@ -284,7 +284,7 @@ extension RegionReplay {
         let (snapshot, position) = (recent.snapshot, last.batch.through + 1)
         guard !queues.consumers.isInterrupted(region), !isBisecting(snapshot, progress),
             snapshot.row.number == initial.row.number,
-            snapshot.settings == initial.settings, !snapshot.row.isPaused, snapshot.wal == nil,
+            snapshot.settings == initial.settings, !snapshot.row.isPaused, snapshot.allowsPipelining,
             snapshot.row.counters.dead == initial.row.counters.dead
         else { return .drain }
         // The appends of another process cause no signal, so poll for them, less often as the queue stays idle.

@@ -28,9 +28,7 @@ extension RegionReplay {
             progress.pace.failed(at: elapsed)
             let longest = snapshot.settings.backoffMaxMilliseconds(after: progress.pace.failures)
             startBackoff(&progress, atMost: longest, after: reason)
-            // Under write-ahead replication, the attempts make a region count as stuck. A 500 from a proxy, or from the
-            // timeout of an HTTP server, does not show that the region cannot apply the entry.
-            guard snapshot.wal == nil || reason.contains(HoldfastError.notAppliedMarker) else { return }
+            guard snapshot.countedRejection.map({ reason.contains($0) }) ?? true else { return }
             return try await recordAttempts(attempts, of: batch)
         }
         if batch.first > progress.suspectThrough { progress.acceptsOthers = false }

@@ -14,8 +14,6 @@ final class RegionReplay: Sendable {
     let probes: ReplayProbes?
     /// The transport to the region, for feature negotiation and write-ahead replication; nil if the sink is a closure.
     let target: (any ReplayTarget)?
-    /// Limits the log messages about failed checks of the region's database.
-    let unverified = LogThrottle()
     /// Limits the log messages about declined batches.
     let declines = LogThrottle()
     let metrics: ReplayMetrics
@@ -23,8 +21,6 @@ final class RegionReplay: Sendable {
     /// Set by ``retryNow()`` to skip the current backoff.
     let isRetryWanted = Atomic(false)
     private let stop: QueueSignal
-    /// Ended when the replay first sees a write-ahead log, which starts the comparison of rows.
-    let walSeen = QueueSignal()
 
     init(
         _ queues: any ReplayQueues,
@@ -91,9 +87,6 @@ final class RegionReplay: Sendable {
         /// When the previous batch ended, including the wait that the rate limits impose after it; nil if the queue has
         /// been empty or paused since.
         var busySince: Int64?
-        /// When the region's database was last compared with the write-ahead log.
-        var probedAt: Int64?
-        var blockage: Blockage?
     }
 
     /// A snapshot of the queue and its settings.
@@ -101,10 +94,11 @@ final class RegionReplay: Sendable {
         var version: UInt64
         var row: RegionRow
         var settings: ReplaySettings
+        var allowsPipelining = true
+        /// If set, a rejection counts as an attempt only if its reason contains this text.
+        var countedRejection: String?
         /// The write-ahead log in the same snapshot; nil if the deployment has none.
-        var wal: WALState?
-        /// Whether the region is the primary; set only with a write-ahead log, if the region needs a resync.
-        var isPrimary = false
+        var log: WALReplay.Log?
     }
 
     /// The longest time until a waiting replay notices new settings, in milliseconds.
@@ -136,37 +130,54 @@ final class RegionReplay: Sendable {
         defer { withExtendedLifetime(claim) {} }
         queues.consumers.register(status, of: region)
         defer { queues.consumers.register(nil, of: region) }
-        metrics.blocked(milliseconds: 0)
-        defer { publish(blockedMilliseconds: nil) }
-        // Run the liveness probes and the comparison in child tasks, which are cancelled when this function returns.
-        async let _: Void? = probes?.run()
-        async let _: Void = RowComparison.run(self)
-        var progress = Progress(pace: CongestionControl(.standard))
-        while !isEnding {
-            let version = queues.signal.version(of: region)
-            do throws(HoldfastError) {
-                try await step(&progress, claim?.number ?? 0)
-            } catch {
-                switch error.code {
-                // At a shutdown, the program may close the store before the service ends.
-                case .closed where isEnding: return nil
-                case .closed, .poisoned, .forkedChild: return error
-                case .invalidConfiguration where error.field == HoldfastError.walField: return error
-                // The queue or its pause has been replaced: the next step reads the new one.
-                case .staleToken: continue
-                case .unknownRegion:
-                    if !progress.isAway {
-                        log(.notice, "The region was removed from the deployment; its replay waits for its return", [:])
+        return await withDiscardingTaskGroup { background in
+            defer { background.cancelAll() }
+            if let probes { background.addTask { await probes.run() } }
+            var progress = Progress(pace: CongestionControl(.standard))
+            var writeAhead: WALReplay?
+            defer { writeAhead?.publish(blockedMilliseconds: nil) }
+            while !isEnding {
+                let version = queues.signal.version(of: region)
+                do throws(HoldfastError) {
+                    guard let snapshot = try await beginStep(&progress) else { break }
+                    if writeAhead == nil, snapshot.log != nil {
+                        let created = WALReplay(self)
+                        background.addTask { [link = created.link] in await RowComparison.run(link) }
+                        writeAhead = created
                     }
-                    progress.isAway = true
-                    publish(blockedMilliseconds: nil)
-                    metrics.removeGauges()
-                    if !isEnding { await waitForChange(after: version) }
-                default: await backOff(after: error, &progress)
+                    writeAhead?.review(snapshot)
+                    if let log = snapshot.log {
+                        try await writeAhead?.step(log.state, snapshot, claim: claim?.number ?? 0, &progress)
+                    } else {
+                        try await step(snapshot, claim: claim?.number ?? 0, &progress)
+                    }
+                } catch {
+                    switch error.code {
+                    // At a shutdown, the program may close the store before the service ends.
+                    case .closed where isEnding: return nil
+                    case .closed, .poisoned, .forkedChild: return error
+                    case .invalidConfiguration where error.field == HoldfastError.walField: return error
+                    // The queue or its pause has been replaced: the next step reads the new one.
+                    case .staleToken: continue
+                    case .unknownRegion:
+                        writeAhead?.publish(blockedMilliseconds: nil)
+                        await waitForReturn(after: version, &progress)
+                    default: await backOff(after: error, &progress)
+                    }
                 }
             }
+            return nil
         }
-        return nil
+    }
+
+    /// Waits for a region that has left the deployment.
+    private func waitForReturn(after version: UInt64, _ progress: inout Progress) async {
+        if !progress.isAway {
+            log(.notice, "The region was removed from the deployment; its replay waits for its return", [:])
+        }
+        progress.isAway = true
+        metrics.removeGauges()
+        if !isEnding { await waitForChange(after: version) }
     }
 
     /// Backs off after a store error; the region is not at fault, so congestion control is unaffected.
@@ -195,12 +206,12 @@ final class RegionReplay: Sendable {
     /// Clears the recorded store error after a successful operation.
     func clearStoreError() { status.withLock { ($0.storeError, $0.storeFailures) = (nil, 0) } }
 
-    /// Runs one iteration: takes a snapshot of the queue, and then waits or sends.
-    private func step(_ progress: inout Progress, _ claim: UInt64) async throws(HoldfastError) {
+    /// Takes a snapshot of the queue, and adapts the state to it; returns nil if the service is ending.
+    private func beginStep(_ progress: inout Progress) async throws(HoldfastError) -> Snapshot? {
         let snapshot = try await snapshot()
         // A shutdown may have begun during the read. It wakes only tasks that are already waiting, so check for it
         // before waiting.
-        guard !isEnding else { return }
+        guard !isEnding else { return nil }
         // The queue has been replaced by a new one, to which the old state does not apply.
         if let queue = progress.queue, queue != snapshot.row.number {
             progress = Progress(pace: CongestionControl(snapshot.settings))
@@ -211,39 +222,58 @@ final class RegionReplay: Sendable {
         if snapshot.row.isPaused || snapshot.settings != progress.pace.settings { progress.wait.skip() }
         progress.pace.set(snapshot.settings)
         publish(progress, snapshot)
-        reviewBlockage(snapshot, &progress)
         if snapshot.row.isPaused || snapshot.row.entries == 0 {
             // There is nothing to send, so exclude the idle time from the throughput. The read has succeeded, so clear
             // any earlier store error.
             progress.busySince = nil
             clearStoreError()
         }
-        probes?.areHeartbeats.withLock { $0 = snapshot.wal == nil }
-        if let wal = snapshot.wal {
-            walSeen.end()
-            // A log without a head is being reset. That blocks all writes, so take part in it even if the replay is
-            // paused.
-            guard let head = wal.head else { return try await claimDatabase(for: wal, snapshot) }
-            if snapshot.row.entries == 0, !snapshot.row.isPaused {
-                return try await probe(wal, at: head, snapshot, &progress)
-            }
+        return snapshot
+    }
+
+    /// Runs one iteration: waits, or sends the head of the queue and acknowledges it.
+    private func step(_ snapshot: Snapshot, claim: UInt64, _ progress: inout Progress) async throws(HoldfastError) {
+        guard let reading = try await waitOrRead(snapshot, &progress) else { return }
+        if let target = pipelineTarget(snapshot) {
+            return try await runPipeline(reading, to: target, claim: claim, snapshot, &progress)
         }
-        if snapshot.row.isPaused { return try await waitOutPause(snapshot) }
-        guard snapshot.row.entries > 0, !queues.consumers.isInterrupted(region) else {
-            return await waitForChange(after: snapshot.version)
-        }
-        guard !isBackingOff(&progress) else {
-            return await sleep(progress.wait.end - elapsed, afterHeartbeat: progress.heartbeats)
-        }
+        let batch = batch(of: reading.head, attempt: Int(progress.attempts) + 1, claim: claim)
+        try await deliver(batch, snapshot, &progress)
+    }
+
+    /// Reads the next batch if one is due; otherwise waits, and returns nil.
+    func waitOrRead(_ snapshot: Snapshot, entriesMax: Int = .max, _ progress: inout Progress)
+        async throws(HoldfastError) -> Reading?
+    {
         var allowance = progress.pace.allowance(at: elapsed, grownTo: grownEntries(snapshot, progress))
-        guard allowance.waitMilliseconds == 0 else { return await sleep(allowance.waitMilliseconds) }
+        if snapshot.row.isPaused {
+            try await waitOutPause(snapshot)
+        } else if snapshot.row.entries == 0 || queues.consumers.isInterrupted(region) {
+            await waitForChange(after: snapshot.version)
+        } else if isBackingOff(&progress) {
+            await sleep(progress.wait.end - elapsed, afterHeartbeat: progress.heartbeats)
+        } else if allowance.waitMilliseconds > 0 {
+            await sleep(allowance.waitMilliseconds)
+        } else {
+            allowance.entries = min(allowance.entries, entriesMax)
+            return try await readHead(within: allowance, snapshot, &progress)
+        }
+        return nil
+    }
+
+    /// Reads the entries at the head of the queue; returns nil if there are none to send.
+    private func readHead(
+        within allowance: CongestionControl.Allowance,
+        _ snapshot: Snapshot,
+        _ progress: inout Progress
+    )
+        async throws(HoldfastError) -> Reading?
+    {
+        var allowance = allowance
         if progress.attemptsAt != snapshot.row.headPosition {
             progress.attemptsAt = snapshot.row.headPosition
             progress.attempts = snapshot.row.attempts
         }
-        // The region's database has diverged from the log. One entry is enough to find out whether it has been
-        // replaced.
-        if snapshot.wal != nil, snapshot.row.needsResync { allowance.entries = 1 }
         if isBisecting(snapshot, progress) {
             // Binary search for the rejected entry: send the first half of the candidates.
             let suspects = Int(progress.suspectThrough - snapshot.row.headPosition + 1)
@@ -252,7 +282,7 @@ final class RegionReplay: Sendable {
         guard var reading = try await readBatch(from: nil, allowance, snapshot, progress),
             !reading.head.entries.isEmpty,
             try await !parkEntriesWithParkedKeys(&reading.head, snapshot.settings, &progress)
-        else { return }
+        else { return nil }
         if isBisecting(snapshot, progress), snapshot.row.hasGaps {
             // Some positions in the queue have no entry, so their range overestimates the number of candidates. Send
             // only the entries in the first half of the range.
@@ -260,14 +290,7 @@ final class RegionReplay: Sendable {
             let last = first + (through - min(through, first)) / 2
             reading.head.entries = reading.head.entries.prefix { $0.position <= last }
         }
-        if let target = pipelineTarget(snapshot) {
-            return try await runPipeline(reading, to: target, claim: claim, snapshot, &progress)
-        }
-        try await deliver(
-            batch(of: reading.head, attempt: Int(progress.attempts) + 1, claim: claim),
-            snapshot,
-            &progress
-        )
+        return reading
     }
 
     func batch(of head: ReplayStore.Head, attempt: Int, claim: UInt64) -> ReplayBatch {
@@ -281,21 +304,8 @@ final class RegionReplay: Sendable {
         let region = region
         return try await queues.read { (view) throws(HoldfastError) in
             guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
-            var snapshot = Snapshot(
-                version: version,
-                row: row,
-                settings: try view.replaySettings(region),
-                wal: try view.wal()
-            )
-            guard snapshot.wal != nil else { return snapshot }
-            // Every database must apply every entry of a write-ahead log, so none may become a dead letter.
-            (snapshot.settings.attemptsMax, snapshot.settings.exhaustion) = (nil, .halt)
-            // A database that is down fails like one that rejects an entry, and no heartbeat ends that backoff.
-            snapshot.settings.backoffMaxMilliseconds = min(snapshot.settings.backoffMaxMilliseconds, 1000)
-            if row.needsResync {
-                let statuses = try MachineRows.load([region], rows: try view.machineRows()).regions
-                snapshot.isPrimary = statuses.contains(where: \.role.isActingPrimary)
-            }
+            var snapshot = Snapshot(version: version, row: row, settings: try view.replaySettings(region))
+            try WALReplay.addLog(to: &snapshot, of: region, view)
             return snapshot
         }
     }

@@ -27,11 +27,13 @@ package struct ReplayMetrics: Sendable {
         duration = scope.timer(.sendSeconds, labels)
         makeGauges = {
             func gauge(_ name: MetricName) -> Gauge { scope.gauge(name.rawValue, labels) }
+            let blockedSeconds = gauge(.primaryBlockedSeconds)
+            blockedSeconds.record(0)
             return Gauges(
                 batch: gauge(.batchEntries),
                 rate: gauge(.rateLimit),
                 toDrained: gauge(.secondsToDrained),
-                blockedSeconds: gauge(.primaryBlockedSeconds)
+                blockedSeconds: blockedSeconds
             )
         }
         gauges = Lock(makeGauges())
