@@ -74,6 +74,15 @@ extension CurlResponse {
 }
 
 extension RegionUnavailable {
+    /// Creates the error for a response with a temporary error.
+    init(_ description: String, _ response: CurlResponse) {
+        // A 429 signals overload even without `Retry-After`.
+        let wait = response.retryAfterMilliseconds ?? (response.status == 429 ? 0 : nil)
+        self.init(description, retryAfterMilliseconds: wait)
+        mayBeDown = response.isGatewayError
+        mayBeLimit = response.status == 503
+    }
+
     /// Creates the error for a request that got no response.
     init(_ error: CurlError, from address: String, hidingHost: Bool = false) {
         let reason = hidingHost ? error.generalReason ?? error.reason : error.reason

@@ -124,9 +124,15 @@ struct LinkTuning: Sendable {
         if isSuspended { window = 1 }
     }
 
+    /// Forgets the receiver's features until its next response, which may come from another server.
+    mutating func renegotiate() {
+        acceptsZstd = false
+        window = 1
+    }
+
     /// Records the first failed batch of a pipeline, and backs off the optimisations that may have caused it.
     mutating func failed(_ sent: Sent, _ outcome: ReplaySend.Outcome, after milliseconds: Int64, at now: Int64) {
-        (acceptsZstd, window) = (false, 1)
+        renegotiate()
         switch outcome {
         case .declined(let declined):
             switch declined.reason {

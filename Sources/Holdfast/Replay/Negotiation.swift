@@ -10,6 +10,25 @@ package protocol NegotiatingTarget: ReplayTarget {
     ///
     /// - Throws: ``BatchDeclined``, and the errors of ``ReplayTarget/send(_:)``.
     func send(_ batch: ReplayBatch, _ options: SendOptions) async throws -> ReceiverFeatures
+
+    /// Probes as ``ReplayTarget/probe()`` does, and returns the delay in milliseconds that the receiver demands, if any.
+    func probeReadingDelay() async throws -> Int64?
+}
+
+extension NegotiatingTarget {
+    package func probeReadingDelay() async throws -> Int64? {
+        try await probe()
+        return nil
+    }
+}
+
+extension ReplayTarget {
+    /// Probes the region, and returns the delay that it demands, if the target can tell.
+    func probeForDelay() async throws -> Int64? {
+        if let target = self as? any NegotiatingTarget { return try await target.probeReadingDelay() }
+        try await probe()
+        return nil
+    }
 }
 
 /// The names of the negotiated HTTP headers.

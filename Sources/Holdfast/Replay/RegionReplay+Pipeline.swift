@@ -174,7 +174,11 @@ extension RegionReplay {
         // Release the later batches and their memory reservations now, because handling the failure may wait for the
         // store.
         flights = []
-        progress.tuning.failed(failed.sent, attempt.outcome, after: attempt.milliseconds, at: elapsed)
+        if hasMetRequestLimit(attempt, failed.batch, progress) {
+            progress.tuning.renegotiate()
+        } else {
+            progress.tuning.failed(failed.sent, attempt.outcome, after: attempt.milliseconds, at: elapsed)
+        }
         progress.attemptsAt = failed.batch.first
         guard case .refused(let reason) = attempt.outcome, !failed.sent.isPlain else {
             return try await handleOutcome(of: attempt, batch: failed.batch, snapshot: snapshot, progress: &progress)

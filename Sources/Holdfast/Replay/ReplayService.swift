@@ -28,7 +28,7 @@ public typealias ReplaySink = @Sendable (_ batch: ReplayBatch) async throws -> V
 /// The error that a ``ReplaySink`` throws when the region cannot be reached or is overloaded.
 ///
 /// The send is retried until it succeeds, and does not count towards ``ReplaySettings/attemptsMax``. If the region is
-/// overloaded, congestion control reduces its batch size and its rate.
+/// overloaded, congestion control reduces the load.
 public struct RegionUnavailable: Error, Sendable, Hashable, CustomStringConvertible {
     /// The problem, as text for operators.
     public var description: String
@@ -44,6 +44,13 @@ public struct RegionUnavailable: Error, Sendable, Hashable, CustomStringConverti
     public var isUnreachable = false
     /// Whether a server has denied the request with a status such as 403, which firewalls also use for its size.
     package var isDenied = false
+    /// Whether the status is one that a load balancer sends while its servers are down.
+    package var mayBeDown = false
+    /// Whether the status is 503, with which some rate limiters refuse a request too.
+    package var mayBeLimit = false
+
+    /// Whether the region may have refused the request because of its load.
+    var isRefusal: Bool { !isUnreachable && (mayBeLimit || retryAfterMilliseconds != nil) }
 
     /// Creates an error for a region that may be overloaded.
     public init(_ description: String) { self.description = description }
@@ -156,7 +163,7 @@ public final class ReplayService: Sendable {
         self.init(
             queues,
             sinks: targets.mapValues { target in { batch in try await target.send(batch) } },
-            probes: targets.mapValues { target in { try await target.probe() } },
+            probes: targets.mapValues { target in { try await target.probeForDelay() } },
             targets: targets,
             graceMilliseconds: graceMilliseconds
         )
@@ -164,12 +171,13 @@ public final class ReplayService: Sendable {
 
     /// Creates a service that sends through closures.
     ///
-    /// `probes` has a liveness check for each region that supports one; it returns once the region has responded.
+    /// `probes` has a liveness check for each region that supports one; it returns once the region has responded, with the
+    /// delay that the region demands.
     /// `targets` has the targets behind the closures, which feature negotiation and write-ahead replication need.
     package init(
         _ queues: any ReplayQueues,
         sinks: [RegionID: ReplaySink],
-        probes: [RegionID: @Sendable () async throws -> Void] = [:],
+        probes: [RegionID: @Sendable () async throws -> Int64?] = [:],
         targets: [RegionID: any ReplayTarget] = [:],
         graceMilliseconds: Int64
     ) {

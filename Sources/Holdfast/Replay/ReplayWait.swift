@@ -41,6 +41,9 @@ struct ReplayWait: Sendable {
         heartbeats += 1
     }
 
+    /// Lets the current backoff run to its end, whatever heartbeats arrive.
+    mutating func ignoreHeartbeats() { endAfterHeartbeat = .max }
+
     /// Ends the backoff at once, even if the region has requested the delay.
     mutating func skip() { (end, isShortened) = (0, true) }
 

@@ -185,6 +185,8 @@ final class ReplayReceiver: Sendable {
     /// Returns once the region's server has responded to a probe.
     func probe() async throws { try await sink()?.probe() }
 
+    func probeReadingDelay() async throws -> Int64? { try await sink()?.probeReadingDelay() }
+
     /// Reaps the zombie processes that `--exec` commands have left behind.
     ///
     /// When this process is PID 1 of a container, orphans are reparented to it, and stay in the process table until it

@@ -75,6 +75,7 @@ package final class Deliveries: Sendable {
         }
 
         func probe() async throws { try await target.probe() }
+        func probeReadingDelay() async throws -> Int64? { try await target.probeReadingDelay() }
     }
 
     private func record<Value>(
