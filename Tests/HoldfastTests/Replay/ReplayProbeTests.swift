@@ -34,6 +34,37 @@ private final class Target: ReplayTarget {
     }
 }
 
+/// A region that accepts one request in two seconds, whether that is a batch or a probe.
+private final class LimitedTarget: ReplayTarget {
+    let received = Received()
+    /// The number of probes since the first refusal.
+    let probes = Atomic(0)
+    private let state = Mutex((acceptedAt: Int64.min / 2, hasRefused: false))
+    private let time: ManualTime
+    private let retryAfter: Int64
+
+    init(_ time: ManualTime, retryAfter: Int64) { (self.time, self.retryAfter) = (time, retryAfter) }
+
+    private func admits() -> Bool {
+        state.withLock { state in
+            let isAdmitted = time.elapsedMilliseconds - state.acceptedAt >= 2000
+            if isAdmitted { state.acceptedAt = time.elapsedMilliseconds }
+            return isAdmitted
+        }
+    }
+
+    func send(_ batch: ReplayBatch) async throws {
+        guard !admits() else { return received.take(batch) }
+        state.withLock { $0.hasRefused = true }
+        throw RegionUnavailable("429", retryAfterMilliseconds: retryAfter)
+    }
+
+    func probe() {
+        if state.withLock({ $0.hasRefused }) { probes.add(1, ordering: .relaxed) }
+        _ = admits()
+    }
+}
+
 @Suite("The probes of a replay", .timeout(minutes: 10), .throttled) struct ReplayProbeTests {
     @Test("a region that answers is never suspect, though its queue is empty and nobody sends heartbeats")
     func idle() async throws {
@@ -80,6 +111,36 @@ private final class Target: ReplayTarget {
             try await running.value
             #expect(target.received.sequences == [sequence])
         }
+        await controller.close()
+    }
+
+    @Test("a region that limits its requests gets batches instead of probes, and is not suspect", arguments: [0, 3000])
+    func limited(retryAfter: Int64) async throws {
+        let time = SteppedTime()
+        let deployment = try await Deployment(suspectAfterMilliseconds: 1000, source: time)
+        let controller = deployment.controller
+        try await controller.append((1...2000).map { write($0) }, to: region)
+        let target = LimitedTarget(time.manual, retryAfter: retryAfter)
+        let service = ReplayService(controller, sinks: [region: target])
+        let running = Task { try await service.run() }
+        for second in 1...20 as ClosedRange<Int64> {
+            let end = time.elapsedMilliseconds + 1000
+            try await time.advance(tasks: 2) {
+                time.elapsedMilliseconds >= end || target.received.sequences.count > 1100
+            }
+            guard target.received.sequences.count <= 1100 else { break }
+            // The heartbeat is recorded by a task of its own.
+            try await until {
+                controller.statuses.contains {
+                    $0.region == region && controller.now.milliseconds(since: $0.lastSeen) < 1000
+                }
+            }
+            #expect(try await controller.tick().allSatisfy { $0.region != region }, "second \(second)")
+        }
+        #expect(target.received.sequences.count > 1100)
+        #expect(target.probes.load(ordering: .relaxed) <= 1)
+        service.shutDown()
+        try await running.value
         await controller.close()
     }
 
