@@ -1,0 +1,60 @@
+// Measures the cost of idle plugs in one process, for the article "Performance". Run it in an empty directory.
+//
+//   idle PLUGS SECONDS
+
+#include "host.h"
+
+#include <sys/inotify.h>
+#include <time.h>
+
+static double seconds_of(clockid_t clock) {
+    struct timespec time;
+    clock_gettime(clock, &time);
+    return time.tv_sec + time.tv_nsec / 1e9;
+}
+
+static uint64_t count_entries(host *members, int count) {
+    uint64_t entries = 0;
+    for (int i = 0; i < count; i++) {
+        pthread_mutex_lock(&members[i].lock);
+        entries += members[i].index;
+        pthread_mutex_unlock(&members[i].lock);
+    }
+    return entries;
+}
+
+int main(int argument_count, char **arguments) {
+    CHECK(argument_count == 3);
+    int count = atoi(arguments[1]), seconds = atoi(arguments[2]);
+    host *members = calloc(count, sizeof *members);
+    CHECK(count > 0 && seconds > 0 && members);
+    const char *const eu[] = {"eu"};
+    for (int i = 0; i < count; i++) {
+        char path[32];
+        snprintf(path, sizeof path, "plug-%d", i);
+        start(&members[i], path, "");
+        deploy(&members[i]);
+        // A store begins to watch its files after a few syncs.
+        for (int round = 0; round < 8; round++) commit(&members[i], (holdfast_write){.key = "k", .key_size = 1}, eu, 1);
+    }
+    // Let the elections end.
+    sleep(10);
+
+    uint64_t entries = count_entries(members, count);
+    double began = seconds_of(CLOCK_MONOTONIC), used = seconds_of(CLOCK_PROCESS_CPUTIME_ID);
+    sleep(seconds);
+    double elapsed = seconds_of(CLOCK_MONOTONIC) - began;
+    printf("processor: %.1f %% of a core\n", 100 * (seconds_of(CLOCK_PROCESS_CPUTIME_ID) - used) / elapsed);
+    printf("log entries: %.1f a second\n", (count_entries(members, count) - entries) / elapsed);
+    fflush(stdout);
+    CHECK(system("grep -E '^(Threads|VmSize|RssAnon|RssFile)' /proc/$PPID/status; "
+                 "echo descriptors: $(ls /proc/$PPID/fd | wc -l); "
+                 "echo inotify instances: $(ls -l /proc/$PPID/fd | grep -c inotify); "
+                 "echo disk: $(du -sk . | cut -f1) KiB") == 0);
+    CHECK(inotify_init1(IN_CLOEXEC) >= 0);
+    for (int i = 0; i < count; i++) {
+        CHECK(answers(&members[i], "health {}", TEXT("canServe":true)));
+        stop(&members[i]);
+    }
+    return 0;
+}
