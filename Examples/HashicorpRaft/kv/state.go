@@ -58,10 +58,9 @@ func (s *state) change(e entry) ([]holdfast.Write, error) {
 		return nil, err
 	}
 	// A process can be paused between the check of its lease and the commit.
-	if v.Epoch < s.Epoch {
+	if v.Epoch < s.Epoch || !s.Versions.Stamp(key, v) {
 		return nil, fmt.Errorf("%w: the write has epoch %d, and this region has seen %d", ErrFenced, v.Epoch, s.Epoch)
 	}
-	s.Versions.Stamp(key, v)
 	s.store(key, e.args[1], e.op == opDelete)
 	return []holdfast.Write{s.outgoing(key)}, nil
 }

@@ -55,13 +55,20 @@ func Decode(data []byte) (Version, error) {
 type Table map[string]Version
 
 // Stamp records a write of this cluster's own clients. Such a write must replace the value that its client could have
-// read, even if the local clock is behind, so Stamp raises its version if necessary.
-func (t Table) Stamp(key string, v Version) {
-	if old := t[key]; !old.Before(v) {
-		v.Epoch = old.Epoch
+// read, even if the local clock is behind, so Stamp raises its time if necessary.
+//
+// If a later primary has written the key, Stamp returns false, and you must refuse the write. That happens when a
+// process is paused between the check of its lease and the commit.
+func (t Table) Stamp(key string, v Version) bool {
+	old := t[key]
+	if v.Epoch < old.Epoch {
+		return false
+	}
+	if !old.Before(v) {
 		v.TimeMs = old.TimeMs + 1
 	}
 	t[key] = v
+	return true
 }
 
 // Accept reports whether a write of another cluster is newer than the key's value, and if so records its version.

@@ -25,3 +25,11 @@ func TestALocalWriteWinsAlthoughItsClockIsBehind(t *testing.T) {
 		t.Errorf("the local write has the version %v", table["key"])
 	}
 }
+
+func TestALateCommitDoesNotReplaceTheWriteOfALaterPrimary(t *testing.T) {
+	received := Version{Epoch: 2, TimeMs: 100, Writer: "eu"}
+	table := Table{"key": received}
+	if table.Stamp("key", Version{Epoch: 1, TimeMs: 50, Writer: "us"}) || table["key"] != received {
+		t.Errorf("the late commit was accepted, and the key has the version %v", table["key"])
+	}
+}
