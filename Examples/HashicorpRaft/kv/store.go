@@ -34,6 +34,7 @@ var (
 
 	errNoPlug   = fmt.Errorf("%w: the member runs without Holdfast; restart it with a remote region", ErrInvalid)
 	errNoQuorum = errors.New("this member has no quorum")
+	errNoOutbox = errors.New("the write would not reach the other regions; send POST /replication to the leader")
 )
 
 // Config describes one member.
@@ -217,6 +218,9 @@ func (s *Store) proposeChange(kind op, key, value []byte, epoch uint64) (err err
 		if v.TimeMs, err = s.fsm.plug.CheckAppend([]holdfast.Write{write}, regions); err != nil {
 			return err
 		}
+	} else if epoch > 1 {
+		// The first primary keeps serving while it adopts Holdfast, but a region that has taken over needs its outbox.
+		return errNoOutbox
 	}
 	return s.propose(entry{op: kind, timeMs: v.TimeMs, args: [][]byte{key, value, v.Encode()}})
 }
