@@ -167,9 +167,15 @@ public final class FailoverStateMachine: OnDiskStateMachine {
     ///
     /// Calling it again does nothing.
     public func close() async {
-        let store = opened.withLock { opened in
-            opened.failure = opened.failure ?? Self.closed
-            return opened.store
+        let (store, failure) = opened.withLock { opened in
+            defer { opened.failure = opened.failure ?? Self.closed }
+            return (opened.store, opened.failure)
+        }
+        // What has stopped the replica may have kept it from recording that.
+        if let failure, failure.code != .closed, (try? store.checkUsable()) != nil,
+            Self.recordedFailure(at: directory.path) == nil
+        {
+            directory.markStopped(failure)
         }
         try? await store.syncCommits()
         await store.close()

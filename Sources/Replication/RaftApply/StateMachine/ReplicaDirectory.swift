@@ -90,21 +90,21 @@ struct ReplicaDirectory: Sendable {
         }
     }
 
-    /// An unused name for a new store.
+    /// The first unused name above those of the current store and of all that were set aside or have diverged.
     func nextName() throws(HoldfastError) -> String {
         let names = try system { () throws(SystemError) in try FileSystem.names(in: path) }
-        let numbers = [Self.storePrefix, Self.setAsidePrefix, Self.wrongPrefix].flatMap { prefix in
+        let earlier = [Self.setAsidePrefix, Self.wrongPrefix].flatMap { prefix in
             names.compactMap { Self.number(in: $0, after: prefix) }
         }
-        return Self.storePrefix + String((numbers.max() ?? 0) + 1)
+        let current = try currentStoreName().flatMap { Self.number(in: $0, after: Self.storePrefix) }
+        var number = max(earlier.max() ?? 0, current ?? 0) + 1
+        while names.contains(Self.storePrefix + String(number)) { number += 1 }
+        return Self.storePrefix + String(number)
     }
 
     /// The number in a name that consists of `prefix` and a number; nil for any other name.
-    private static func number(in name: String, after prefix: String) -> UInt64? {
-        guard name.hasPrefix(prefix), let number = UInt64(name.dropFirst(prefix.count)), number < .max else {
-            return nil
-        }
-        return number
+    private static func number(in name: String, after prefix: String) -> Int? {
+        name.hasPrefix(prefix) ? UInt32(name.dropFirst(prefix.count)).map { Int($0) } : nil
     }
 
     func storePath(_ name: String) -> String { path + "/" + name }
@@ -112,7 +112,7 @@ struct ReplicaDirectory: Sendable {
     /// The names of all stores in the directory, except those that were set aside.
     func storeNames() throws(HoldfastError) -> [String] {
         try system { () throws(SystemError) in try FileSystem.names(in: path) }.filter {
-            $0.hasPrefix(Self.storePrefix) && !FileSystem.isLink(storePath($0))
+            $0.hasPrefix(Self.storePrefix)
         }
     }
 
@@ -121,17 +121,23 @@ struct ReplicaDirectory: Sendable {
         try? StoreReader.open(storePath(name)).withSnapshot { $0.superblock }
     }
 
-    /// Removes temporary directories and the other stores of the log `cluster`.
+    /// Removes temporary directories, and the stores that a crash before or after a switch has left.
     ///
-    /// Only the process that has opened the current store may call this.
+    /// Those belong to the log `cluster`, and their numbers adjoin that of the current store. A copy that an operator has
+    /// made under another name stays. Only the process that has opened the current store may call this.
     func removeOthers(than name: String, cluster: [UInt8]) {
         try? FileSystem.remove(path + "/" + Self.nextPointer)
         ScratchDirectory.removeAbandoned(in: path)
-        for other in (try? storeNames()) ?? [] where other != name {
-            guard Self.number(in: other, after: Self.storePrefix) != nil, let found = superblock(of: other),
-                found.mode == .replicated(cluster: cluster), found.backedUp == nil
-            else { continue }
-            removeStore(other)
+        guard let current = Self.number(in: name, after: Self.storePrefix), let names = try? storeNames() else {
+            return
+        }
+        for step in [-1, 1] {
+            let neighbours = sequence(first: current + step) { $0 + step }.lazy.map { Self.storePrefix + String($0) }
+            for other in neighbours.prefix(while: { names.contains($0) }) {
+                guard !FileSystem.isLink(storePath(other)), let found = superblock(of: other), found.backedUp == nil
+                else { continue }
+                if found.mode == .replicated(cluster: cluster) { removeStore(other) }
+            }
         }
     }
 

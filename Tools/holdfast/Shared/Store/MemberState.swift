@@ -15,7 +15,7 @@ enum MemberState {
 
     /// The codes of the errors with which a replica stops.
     private static let failures: [HoldfastError.Code] = [
-        .logWentBack, .logConflict, .unknownCommand, .digestMismatch, .needsSnapshot, .poisoned,
+        .logWentBack, .logConflict, .unknownCommand, .digestMismatch, .needsSnapshot, .poisoned, .ioFailed,
     ]
 
     /// Returns nil unless `place` is the directory of a replica.
