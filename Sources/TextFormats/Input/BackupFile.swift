@@ -19,8 +19,7 @@ package enum BackupFile {
             return "\(name) is a dump. Create a store from it, which you can then use or restore: holdfast load "
                 + "DIR FILE"
         }
-        let isTar = bytes.dropFirst(257).starts(with: "ustar".utf8)
-        let what = isTar ? "a tar archive" : FileKind.detectBinary(bytes)?.what ?? "a file"
+        let what = FileKind.isTar(bytes) ? "a tar archive" : FileKind.detectBinary(bytes)?.what ?? "a file"
         return "\(name) is \(what), but a backup is a directory with the file data.mdb. If it contains a backup or a "
             + "dump, unpack it first."
     }

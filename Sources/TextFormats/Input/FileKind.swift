@@ -23,6 +23,8 @@ package enum FileKind {
         packed.first { bytes.starts(with: $0.beginning) }.map { ($0.name, $0.command) }
     }
 
+    package static func isTar(_ bytes: [UInt8]) -> Bool { bytes.dropFirst(257).starts(with: "ustar".utf8) }
+
     /// The kind of an input that starts with `bytes`; nil if it may be text.
     static func detectBinary(_ bytes: [UInt8]) -> ForeignInput? {
         if let kind = compression(of: bytes) {

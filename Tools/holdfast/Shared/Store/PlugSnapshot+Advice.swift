@@ -11,9 +11,12 @@ extension PlugSnapshot {
     /// Says why the running subcommand cannot use the file at `path`; nil if the usual message is right.
     static func refusal(of path: String) -> (message: String, next: String?)? {
         if let snapshot = newest(in: path) {
-            let message =
-                "'\(path)' is not a store, but contains the snapshot of a RaftPlug. Give that file, '\(snapshot)'."
-            return (message, Advice.typedCommand(replacing: [path: snapshot]))
+            let what = "'\(path)' is not a store, but contains the snapshot of a RaftPlug, '\(snapshot)'."
+            guard subcommands.contains(where: { $0.split(separator: " ").first == HoldfastTool.subcommand?[...] })
+            else {
+                return ("\(what) These subcommands read that file: \(subcommands.text).", nil)
+            }
+            return ("\(what) Give that file.", Advice.typedCommand(replacing: [path: snapshot]))
         }
         guard let file = try? File(regular: path, O_RDONLY) else { return nil }
         if let snapshot = try? PlugSnapshot(recognising: path), snapshot.trailer != nil {
@@ -29,7 +32,9 @@ extension PlugSnapshot {
         }
         // `restore` recognises more kinds of files.
         if HoldfastTool.subcommand == "restore" { return nil }
-        if let format = FileKind.compression(of: (try? file.read(atMost: 16)) ?? []) {
+        let beginning = (try? file.read(atMost: 512)) ?? []
+        if FileKind.isTar(beginning) { return ("'\(path)' is a tar archive. Extract it, and give the result.", nil) }
+        if let format = FileKind.compression(of: beginning) {
             let message =
                 "'\(path)' is compressed with \(format.name). Decompress it, and give the result if that is the "
                 + "snapshot of a RaftPlug. If it is an archive, extract it first."
