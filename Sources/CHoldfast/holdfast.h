@@ -16,7 +16,9 @@
 //
 // The process. The library starts threads, some of which stay until the process ends, so dlclose does not unload it,
 // and the child of a fork must not use it. It installs no signal handler, and you need not ignore SIGPIPE. It ends the
-// process if memory runs out.
+// process if memory runs out. If file descriptors run out, calls that need one fail, and the process survives. Its
+// files and connections are close-on-exec. You may call exit while members are open: exit handlers sync them, and stop
+// their deliveries before OpenSSL frees its state, which takes at most 7 seconds.
 
 #ifndef HOLDFAST_H
 #define HOLDFAST_H
@@ -61,7 +63,7 @@ typedef void holdfast_log_fn(uintptr_t context, int syslog_level, const char *li
 // `options` is a JSON object, of which the first three keys are required. An unknown key is an error.
 //
 //   "path"       The member's own directory, whose parent must exist. The member serves the socket control.sock there,
-//                so the tool `holdfast` can use the directory as a store.
+//                so the tool `holdfast` can use the directory as a store. It deletes only what it has created.
 //   "cluster"    A name of 1 to 64 bytes, which is the same on all members, and differs from that of other clusters.
 //   "name"       The member's name, which is unique and never changes: 1 to 63 characters from A-Z a-z 0-9 . _ -
 //   "sinks"      The HTTP receivers to which the leader delivers, such as {"eu":"https://eu.example/writes"}. Give all
@@ -74,7 +76,7 @@ typedef void holdfast_log_fn(uintptr_t context, int syslog_level, const char *li
 // it is not called again.
 //
 // Errors include "invalidConfiguration" for the options, "inUse" or "alreadyOpen" for the directory, and "logWentBack"
-// if that belongs to another cluster.
+// if that belongs to another cluster. The call also fails unless 24 file descriptors are free.
 holdfast_error *holdfast_open(const char *options, holdfast_log_fn *log, uintptr_t log_context, holdfast_plug **plug);
 
 // Stops the member, and closes its files. Does nothing for NULL.
@@ -171,6 +173,9 @@ holdfast_error *holdfast_sync(holdfast_plug *plug, uint64_t *durable_index);
 
 // Atomically replaces the file at `path` with a durable snapshot of all entries so far, which any member can restore.
 // Other threads may apply entries meanwhile. After an error, the engine must keep its log.
+//
+// The file is built in a directory holdfast-scratch-* beside it. If the process is killed, the next snapshot in the
+// same parent directory removes that.
 holdfast_error *holdfast_snapshot(holdfast_plug *plug, const char *path);
 
 // Verifies and installs the snapshot at `path`, unless this member's state is at least as recent. You keep the file.
@@ -192,6 +197,9 @@ holdfast_error *holdfast_copy_for_rollback(const char *path, const char *copy, u
 // It blocks until the request is complete. Most requests need the engine to commit and apply an entry, so never call it
 // on a thread that the engine needs for that. Without a quorum, a request fails after about 10 seconds with
 // "logUnavailable" or "outcomeUnknown". After the latter, it may still take effect.
+//
+// The response to `metrics {}` has this member's metrics for Prometheus in the field "text". That request needs no
+// quorum, and also works after the member has stopped.
 holdfast_error *holdfast_call(holdfast_plug *plug, const char *request, char **response);
 
 #ifdef __cplusplus

@@ -1,8 +1,10 @@
 // Unsafe: a `holdfast_plug *` is the address of a `Handle`, which is never released.
 
 private import Dispatch
+private import Glibc
 internal import Holdfast
 private import HoldfastPlatform
+private import RaftApply
 
 /// The host's reference to a member.
 ///
@@ -11,6 +13,8 @@ private import HoldfastPlatform
 final class Handle: Sendable {
     /// Keeps the handles alive, in a way that leak checkers accept.
     private static let all = Lock<[Handle]>([])
+    /// The process that has the members' threads, which the child of a fork does not inherit.
+    private static let process = getpid()
 
     private let member: Lock<Member?>
     /// The calls in progress, including the one that closes the member.
@@ -20,8 +24,28 @@ final class Handle: Sendable {
 
     static func register(_ member: Member) -> OpaquePointer {
         let handle = Handle(member)
-        all.withLock { $0.append(handle) }
+        all.withLock { all in
+            if all.isEmpty {
+                _ = process
+                atexit { Handle.syncAll() }
+            }
+            all.append(handle)
+        }
         return unsafe OpaquePointer(Unmanaged.passUnretained(handle).toOpaque())
+    }
+
+    /// Syncs the members that are open at an orderly exit, so that their hosts need not repeat any call.
+    private static func syncAll() {
+        guard getpid() == process else { return }
+        let open = all.withLock { $0 }.filter { $0.member.withLock { $0 != nil } }
+        guard !open.isEmpty else { return }
+        let done = DispatchSemaphore(value: 0)
+        let thread: Void? = try? startThread(name: "holdfast-exit") {
+            for handle in open { try? handle.withMember { (member) throws(HoldfastError) in try member.plug.sync() } }
+            done.signal()
+        }
+        // A disk that hangs must not keep the process from ending.
+        if thread != nil { _ = done.wait(timeout: .now() + .seconds(2)) }
     }
 
     static func of(_ plug: OpaquePointer?) throws(HoldfastError) -> Handle {

@@ -23,7 +23,7 @@ final class Member: Sendable {
     static func open(_ options: MemberOptions, loggingTo output: HostLog.Output?) throws(HoldfastError) -> Member {
         // libdispatch traps if it cannot create its event loop.
         try system { () throws(SystemError) in try FileDescriptors.checkAvailable(descriptorsNeeded) }
-        if !options.sinks.isEmpty { CurlClient.prepare() }
+        if !options.sinks.isEmpty { CurlClient.prepare(usesTLS: options.sinks.values.contains(where: \.usesTLS)) }
         let callbacks = Callbacks()
         let handler = HostLog(output: output, callbacks: callbacks, logLevel: options.logLevel)
         let logger = Logger(label: "holdfast") { _ in handler }

@@ -136,6 +136,10 @@ static void children_inherit_no_descriptor(void) {
     for (int descriptor = 3; descriptor < DESCRIPTORS_MAX; descriptor++) fcntl(descriptor, F_SETFD, FD_CLOEXEC);
     begin_delivery("http");
     for (int descriptor = 3; descriptor < DESCRIPTORS_MAX; descriptor++) {
+        // libcurl wakes its thread through a pair of unnamed sockets, to which its API gives no access.
+        struct sockaddr name;
+        socklen_t size = sizeof name;
+        if (getsockname(descriptor, &name, &size) == 0 && size == sizeof name.sa_family) continue;
         // A closed descriptor gives -1, which has every flag.
         CHECK(fcntl(descriptor, F_GETFD) & FD_CLOEXEC);
     }
@@ -154,11 +158,28 @@ static void keeps_the_hosts_files(void) {
     OK(holdfast_copy_for_rollback("state/snapshot", "state/rollback", 1));
     OK(holdfast_restore(member.plug, "state/rollback"));
     stop(&member);
+    CHECK(count_paths("state/*/data.mdb") == 1);
+    CHECK(system("cp -a state/$(cat state/CURRENT) state/store-20270104") == 0);
     static host restarted;
     start(&restarted, "state", "");
     stop(&restarted);
     CHECK(count_paths("state/*/host.sst") == 6);
-    CHECK(count_paths("state/*/data.mdb") == 1);
+    CHECK(count_paths("state/*/data.mdb") == 2);
+}
+
+static void syncs_at_an_exit(void) {
+    enum { INDEX = 1000 };
+    pid_t child = fork();
+    if (child == 0) {
+        start(&member, "state", "");
+        OK(holdfast_apply_append(member.plug, INDEX, 0, &blue, 1, eu, 1));
+        exit(0);
+    }
+    int status;
+    CHECK(waitpid(child, &status, 0) == child && status == 0);
+    start(&member, "state", "");
+    CHECK(member.index == INDEX);
+    stop(&member);
 }
 
 // Replaces the C library's function, to kill the process just before a snapshot gets its name.
@@ -217,6 +238,7 @@ int main(int count, char **arguments) {
         {"exit", exits_during_a_tls_handshake},
         {"children", children_inherit_no_descriptor},
         {"files", keeps_the_hosts_files},
+        {"sync", syncs_at_an_exit},
         {"snapshot", removes_a_killed_snapshot},
         {"inotify", members_share_an_inotify_instance},
     };

@@ -51,6 +51,15 @@ import Testing
         #expect(try (region.requests().first?["headers"] as? [String: String])?["x-token"] == "t0")
     }
 
+    @Test(
+        "it does no harm to its host",
+        arguments: ["shortage", "exit", "sync", "children", "files", "snapshot", "inotify"]
+    )
+    func guest(scenario: String) async throws {
+        let source = Tool.source("Tests/CLibrary/guest.c").path
+        try await run("cc \(Self.strict) -pthread -o guest '\(source)' \(Self.flags) && ./guest \(scenario)")
+    }
+
     @Test("the header compiles and links as C and as C++", arguments: ["cc -x c -std=c99", "clang -x c++ -std=c++11"])
     func header(compiler: String) async throws {
         let source = "#include <holdfast.h>\nint main(void) { return !holdfast_version(); }"

@@ -42,6 +42,7 @@ private import HoldfastPlatform
     /// Sends a request, and returns the response; cancelling the task aborts the request immediately.
     package static func send(_ request: CurlRequest) async throws(CurlError) -> CurlResponse {
         let client = try start()
+        if request.origin.lowercased().hasPrefix("https") { _ = stopsAtExit }
         let isCancelled = Lock(false)
         let result = await withTaskCancellationHandler {
             await withCheckedContinuation { caller in
@@ -61,20 +62,27 @@ private import HoldfastPlatform
     /// Initialises libcurl on the caller's thread, where that cannot coincide with the caller's `exit`.
     ///
     /// After a failure, the first request tries again.
-    package static func prepare() { _ = try? start() }
+    package static func prepare(usesTLS: Bool) {
+        if (try? start()) != nil, usesTLS { _ = stopsAtExit }
+    }
 
     private static func start() throws(CurlError) -> CurlClient {
         try shared.withLock { shared throws(CurlError) in
             if let shared { return shared }
             let client = try CurlClient()
             shared = client
-            _ = process
-            // OpenSSL's exit handler frees state that a running transfer uses. libcurl has registered that handler by
-            // now, so this one runs before it.
-            atexit { if getpid() == CurlClient.process { CurlClient.shared.withLock { $0 }?.stop() } }
             return client
         }
     }
+
+    /// Registers an exit handler, because that of OpenSSL frees state that a running TLS transfer uses.
+    ///
+    /// libcurl has registered OpenSSL's handler by now, so this one runs before it. A process without TLS needs none,
+    /// and can go on delivering in its own exit handlers.
+    private static let stopsAtExit: Void = {
+        _ = process
+        atexit { if getpid() == CurlClient.process { CurlClient.shared.withLock { $0 }?.stop() } }
+    }()
 
     /// Fails all requests, and waits until the client's thread has left libcurl for good.
     private func stop() {

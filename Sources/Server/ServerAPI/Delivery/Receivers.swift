@@ -18,6 +18,8 @@ package struct Receiver: Sendable, Equatable {
         tls.settings = .init(prefix: "--region-")
     }
 
+    package var usesTLS: Bool { address.text.lowercased().hasPrefix("https") }
+
     /// Returns a sink whose requests carry the epoch of `target`, the node's name and the queues of `path`.
     func sink(from target: any ControlTarget, member: String, _ path: DeliveryPath) -> HTTPSink {
         var named = sink
