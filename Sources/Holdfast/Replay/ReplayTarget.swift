@@ -11,6 +11,7 @@ public protocol ReplayTarget: Sendable {
     ///
     /// The service calls this several times per `suspectAfterMilliseconds`, even during a send, and counts each success
     /// as a heartbeat. A probe must change nothing in the region, and must return promptly when its task is cancelled.
+    /// The service probes less often while a batch waits for the region's rate limit.
     func probe() async throws
 
     /// Delivers a write-ahead log message to ``ReplicatedDatabase/receive(_:)`` in the region, and returns the result.

@@ -18,7 +18,7 @@ struct ReplayWait: Sendable {
     private var heartbeats = 0
 
     /// The longest wait that a region can ask for, in milliseconds.
-    private static let askedMax: Int64 = 300_000
+    static let askedMax: Int64 = 300_000
     /// The shortest time between two attempts that are due to heartbeats, in milliseconds.
     private static let heartbeatWait: Int64 = 1000
 

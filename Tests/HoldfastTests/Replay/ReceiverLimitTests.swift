@@ -85,4 +85,11 @@ import Testing
         let run = LimitedRun(unlimited, seconds: 8 + length, seed: 1) { second, _ in (5..<5 + length).contains(second) }
         #expect(run.goodput(6 + length..<8 + length) >= 0.9 * run.goodput(1..<5))
     }
+
+    @Test("a second outage is not taken for a limit") func crashLoop() {
+        let run = LimitedRun(unlimited, seconds: 35, seed: 1) { second, _ in
+            (2..<12).contains(second) || (17..<32).contains(second)
+        }
+        #expect(run.goodput(33..<35) >= 0.9 * run.goodput(1..<2))
+    }
 }

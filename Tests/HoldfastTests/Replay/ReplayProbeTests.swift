@@ -1,3 +1,4 @@
+import HoldfastPlatform
 import HoldfastTesting
 import Synchronization
 import TestSupport
@@ -63,6 +64,19 @@ private final class LimitedTarget: ReplayTarget {
         if state.withLock({ $0.hasRefused }) { probes.add(1, ordering: .relaxed) }
         _ = admits()
     }
+}
+
+/// A region that answers its probes, and whose load balancer refuses every batch with 503 and a long delay.
+private struct DelayingTarget: ReplayTarget {
+    let probed: @Sendable () -> Void
+
+    func send(_ batch: ReplayBatch) throws {
+        var refusal = RegionUnavailable("503", retryAfterMilliseconds: 60_000)
+        refusal.mayBeDown = true
+        throw refusal
+    }
+
+    func probe() { probed() }
 }
 
 @Suite("The probes of a replay", .timeout(minutes: 10), .throttled) struct ReplayProbeTests {
@@ -142,6 +156,22 @@ private final class LimitedTarget: ReplayTarget {
         service.shutDown()
         try await running.value
         await controller.close()
+    }
+
+    @Test("a refusal that may mean an outage does not stop the probes") func mayBeDown() async throws {
+        let time = SteppedTime()
+        let deployment = try await Deployment(suspectAfterMilliseconds: 1000, source: time)
+        try await deployment.controller.append([write(1)], to: region)
+        let probes = Lock(0)
+        let target = DelayingTarget { probes.withLock { $0 += 1 } }
+        let service = ReplayService(deployment.controller, sinks: [region: target])
+        let running = Task { try await service.run() }
+        let begun = time.elapsedMilliseconds
+        try await time.advance(tasks: 2) { probes.withLock { $0 } > 20 }
+        #expect(time.elapsedMilliseconds - begun < 20_000)
+        service.shutDown()
+        try await running.value
+        await deployment.controller.close()
     }
 
     @Test("a send that hangs since an outage begins again as soon as the region answers") func hanging() async throws {
