@@ -110,6 +110,8 @@ extension RegionFailoverController {
 
     /// Queues writes for several regions atomically; each write gets the same identity in every queue.
     ///
+    /// A delivered batch can end in the middle of an append, so use one write for one transaction of the receiver.
+    ///
     /// - Returns: A receipt for each region, in the order given.
     /// - Throws: ``HoldfastError``, as for one region.
     @discardableResult
@@ -166,6 +168,8 @@ extension RegionFailoverController {
     }
 
     /// Appends writes to the queues of several regions atomically: to all of them, or to none.
+    ///
+    /// A delivered batch can end in the middle of an append, so use one write for one transaction of the receiver.
     ///
     /// This takes one transaction, and the entries are compressed only once.
     ///

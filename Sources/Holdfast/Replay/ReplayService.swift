@@ -23,6 +23,11 @@ public import ServiceLifecycle
 /// `RegionFailoverController.heartbeat(_:)`. Without heartbeats, the service retries an unavailable region within five
 /// seconds, unless the send timed out or the region reported an overload. To have the service probe over your
 /// transport, implement `ReplayTarget` instead.
+///
+/// If the region's rate limiter refuses a batch, throw ``RegionUnavailable`` with a `retryAfterMilliseconds`, which may
+/// be 0. The service then spaces its sends, and reduces the batches only if it finds that smaller ones are accepted.
+///
+/// A batch can end in the middle of an append, so only a single write is certain to arrive as a whole.
 public typealias ReplaySink = @Sendable (_ batch: ReplayBatch) async throws -> Void
 
 /// The error that a ``ReplaySink`` throws when the region cannot be reached or is overloaded.

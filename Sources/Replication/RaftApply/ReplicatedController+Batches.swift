@@ -14,8 +14,11 @@ extension ReplicatedController {
     /// ```
     ///
     /// The sequence ends only when the cluster has confirmed that the queue is empty. Acknowledgements go through the
-    /// log. Each member allows one consumer for a region, but does not know those of the other members, which would
-    /// deliver the same writes again. So iterate on one member, for example in `whileLeading`.
+    /// log, so in a cancelled task they throw `outcomeUnknown`.
+    ///
+    /// Unlike a local controller, a cluster does not enforce a single consumer. It refuses a second iterator only on the
+    /// same member, until that installs a snapshot, and never refuses a drain or a direct acknowledgement. Two iterators
+    /// would deliver the same writes, so iterate on one member, for example in `whileLeading`.
     ///
     /// - Parameters:
     ///   - region: The region that receives them.

@@ -40,6 +40,8 @@ public struct ReplaySettings: Sendable, Hashable {
     /// The rate limit in entries per second; nil for no limit.
     public var entriesPerSecondMax: UInt32?
     /// The rate limit in bytes of keys, values and clocks per second; nil for no limit.
+    ///
+    /// The encoding is not counted, so small writes take many times as much on the link.
     public var bytesPerSecondMax: UInt64?
     /// How long a send may take before it counts as failed, in milliseconds; 30 s by default.
     public var timeoutMilliseconds: UInt32

@@ -45,7 +45,15 @@ extension Region {
         var batchBytes: ByteCount?
         @Option(help: ArgumentHelp("The rate limit in entries per second, or none.", valueName: "n"))
         var rate: Limit<Count>?
-        @Option(help: ArgumentHelp("The rate limit in bytes per second, or none.", valueName: "size"))
+        @Option(
+            help: ArgumentHelp(
+                """
+                The rate limit in bytes of keys, values and clocks per second, or none. JSON adds about 150 bytes to \
+                each write on the link, so limit small writes with --rate too.
+                """,
+                valueName: "size"
+            )
+        )
         var bytesRate: Limit<ByteCount>?
         @Option(help: ArgumentHelp("The timeout for sending one batch.", valueName: "duration"))
         var timeout: DurationArgument?

@@ -26,7 +26,8 @@ struct Replay: AsyncParsableCommand {
             Additional headers, such as a token or another Content-Type, come from a file (--headers) or from the \
             environment variable HOLDFAST_HEADERS, which has the same format. --authority, --certificate and --key \
             configure TLS. All these files are read again for each batch. An unreachable region is probed with empty \
-            batches, and delivery resumes as soon as it responds.
+            batches, and delivery resumes as soon as it responds. After a prompt 429 or 503, the requests are spaced \
+            to fit the receiver's rate limit.
 
             With --exec, a command is started for each batch, and receives the same JSON lines on its standard input. \
             Its exit code determines what happens next:
