@@ -1,9 +1,10 @@
 """holdfast.Receiver on PostgreSQL without `tenant_scope`: the tenant that each entry gets, and its round trips."""
 
+import contextlib
 import functools
 import inspect
 import itertools
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 from unittest import mock
 
@@ -138,13 +139,68 @@ class InferredScopeTest(TenantCase):
         post(app, body)
         self.assertEqual((post(app, body), self.take_rows()), (200, [1, 0, 0]))
 
-    def test_a_tenant_on_a_cursor_of_an_explicit_class_ends_with_its_entry(self) -> None:
-        def dictionary_cursor(session: Any) -> Any:
-            return session.connection().connection.cursor(cursor_factory=psycopg2.extras.RealDictCursor)
+    def other_cursors(self) -> Iterator[tuple[Any, Callable[[Any], Any]]]:
+        """Sources on psycopg 3, each with a function that returns a cursor that the receiver has not created."""
+        yield self.connect, psycopg.ClientCursor
+        yield self.engine("psycopg"), lambda session: psycopg.Cursor(session.connection().connection.driver_connection)
+        connection = self.enterContext(contextlib.closing(self.connect()))
+        older = connection.cursor()
+        yield connection, lambda _: older
 
-        sources = (self.connect, psycopg.ClientCursor), (self.engine("psycopg2"), dictionary_cursor)
-        for (source, cursor), scope in itertools.product(sources, ["LOCAL", "SESSION"]):
+    def test_a_local_tenant_on_any_cursor_ends_with_its_entry_even_if_a_later_one_reverts_it(self) -> None:
+        for (source, cursor), (selection, reversal) in itertools.product(
+            self.other_cursors(),
+            [("search_path = acme", "search_path TO DEFAULT"), ("ROLE acme", "ROLE NONE")],
+        ):
+
+            def apply(handle: Any, entry: holdfast.Entry, cursor: Any = cursor) -> None:
+                if entry.value:
+                    cursor(handle).execute(entry.value)
+                driver_cursor(handle).execute(INSERT)
+
+            with self.subTest(source=source, selection=selection), self.assertNoLogs("holdfast"):
+                self.send(self.receiver(source, apply), f"SET LOCAL {selection}", "", f"SET LOCAL {reversal}")
+                self.assertEqual(self.take_rows(), [1, 0, 2])
+
+    def test_a_local_tenant_can_be_in_the_parameters_of_any_cursor(self) -> None:
+        query = "SELECT set_config(%s, %s, %s)"
+        for select in [
+            lambda cursor, row: cursor.execute(query, row),
+            lambda cursor, row: cursor.executemany(query, [row]),
+            lambda cursor, row: list(cursor.stream(query, row)),
+        ]:
+
+            def apply(connection: Any, entry: holdfast.Entry, select: Any = select) -> None:
+                if entry.value:
+                    select(psycopg.ClientCursor(connection), ["search_path", entry.value.decode(), True])
+                connection.execute(INSERT)
+
+            with self.assertNoLogs("holdfast"):
+                self.send(self.receiver(self.connect, apply), "acme", "", '"$user", public')
+            self.assertEqual(self.take_rows(), [1, 0, 2])
+
+    def test_a_cached_tenant_on_any_cursor_stays(self) -> None:
+        for source, cursor in self.other_cursors():
             app = self.receiver(source, lambda handle, entry, cursor=cursor: cursor(handle).execute(entry.value))
+            with self.assertNoLogs("holdfast"):
+                # The receiver replaces an engine's connection after the first batch that leaves a tenant.
+                for _ in range(2):
+                    self.send(app, "SET search_path = acme, public", INSERT)
+                self.send(app, INSERT)
+            self.assertEqual(self.take_rows(), [3, 0, 0], source)
+
+    def test_an_entry_without_a_tenant_costs_no_round_trip_on_any_cursor(self) -> None:
+        self.make_round_trips_exact()
+        for source, cursor in self.other_cursors():
+            app = self.receiver(source, lambda handle, entry, cursor=cursor: cursor(handle).execute(entry.value))
+            self.assertEqual(self.round_trips(app, INSERT)[0], 1, source)
+
+    def test_a_tenant_on_an_explicit_cursor_class_of_psycopg2_ends_with_its_entry(self) -> None:
+        def apply(session: Any, entry: holdfast.Entry) -> None:
+            session.connection().connection.cursor(cursor_factory=psycopg2.extras.RealDictCursor).execute(entry.value)
+
+        for scope in "LOCAL", "SESSION":
+            app = self.receiver(self.engine("psycopg2"), apply)
             with self.assertLogs("holdfast"):
                 self.send(app, f"SET {scope} search_path = acme, public;{INSERT}", INSERT)
             self.assertEqual(self.take_rows(), [1, 0, 1])
@@ -265,6 +321,7 @@ class InferredScopeTest(TenantCase):
             factory = connection.cursor_factory
             self.send(self.receiver(connection), INSERT)
             self.assertIs(connection.cursor_factory, factory)
+            self.assertNotIn("wait", vars(connection))
 
     def test_a_cached_tenant_that_a_function_selects_stays(self) -> None:
         body = "$$BEGIN EXECUTE 'SET search_path = acme, public';END$$"

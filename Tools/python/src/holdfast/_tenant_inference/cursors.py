@@ -1,12 +1,15 @@
 """Shows an observer the statements of one connection, by giving that connection a subclass of its cursor class.
 
-A cursor whose class the application chooses explicitly is not observed.
+That misses a cursor that is older than the batch, or whose class the application chooses explicitly. On psycopg 3, the
+connection itself shows their statements. A connection of psycopg2 has no such means.
 """
 
 import contextlib
 import functools
+import inspect
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 PLACEHOLDER = re.compile(r"%%|%(?:\((\w+)\))?[sbt]")
@@ -14,13 +17,22 @@ NAME = re.compile(r"[\w.]+")
 
 # Gets each statement in lower case, before it runs.
 Observer = Callable[[str], None]
-# The observer of each connection that is applying a batch. The application may keep a cursor for later batches.
-_observers: dict[int, Observer] = {}
+
+
+@dataclass
+class _Observation:
+    observer: Observer
+    # Whether the observer has seen the current statement. It must not see it twice, nor see its own queries.
+    has_seen_statement: bool = False
+
+
+# The connections that are applying a batch. The application may keep a cursor for later batches.
+_observations: dict[int, _Observation] = {}
 
 
 @contextlib.contextmanager
 def observing(connection: Any, observer: Observer) -> Iterator[None]:
-    """Observes the connection's default cursors, which include those of the ORMs."""
+    """Observes the connection's default cursors, which include those of the ORMs, and on psycopg 3 all others too."""
     # A tracing agent may have wrapped the connection and the cursor in proxies.
     with connection.cursor() as cursor:
         key, default_class = _connection_id(cursor), cursor.__class__
@@ -28,14 +40,58 @@ def observing(connection: Any, observer: Observer) -> Iterator[None]:
     # The drivers also accept a function, which cannot be subclassed.
     subclass = _observed_subclass(base) if isinstance(base := factory or default_class, type) else None
     try:
-        _observers[key] = observer
+        _observations[key] = observation = _Observation(observer)
         if subclass:
             connection.cursor_factory = subclass
-        yield
+        with _observing_other_cursors(connection, observation):
+            yield
     finally:
         if subclass and connection.cursor_factory is subclass:
             connection.cursor_factory = factory
-        _observers.pop(key, None)
+        _observations.pop(key, None)
+
+
+@contextlib.contextmanager
+def _observing_other_cursors(connection: Any, observation: _Observation) -> Iterator[None]:
+    """Every cursor of psycopg 3 runs a statement by passing a new generator to the `wait` of its connection.
+
+    The statement is among that generator's arguments. Their names are not documented, which is why the default cursors
+    do not depend on this. Checking the tenant after each unknown statement instead would slow programs without tenants.
+    """
+    if not hasattr(connection, "pgconn"):
+        yield
+        return
+    wait, has_own_wait = connection.wait, "wait" in vars(connection)
+
+    def observed_wait(gen: Any, *arguments: Any, **options: Any) -> Any:
+        if not observation.has_seen_statement and (statement := _pending_statement(gen)):
+            observation.has_seen_statement = True
+            # The cursor has sent nothing yet, but it holds the lock, which the observer needs for its own queries.
+            connection.lock.release()
+            try:
+                observation.observer(statement)
+            finally:
+                observation.has_seen_statement = False
+                connection.lock.acquire()
+        return wait(gen, *arguments, **options)
+
+    connection.wait = observed_wait
+    try:
+        yield
+    finally:
+        if has_own_wait:
+            connection.wait = wait
+        else:
+            del connection.wait
+
+
+def _pending_statement(generator: Any) -> str:
+    """Returns an empty text if the generator does something else than run a cursor's statement."""
+    arguments = inspect.getgeneratorlocals(generator) if inspect.isgenerator(generator) else {}
+    if "query" not in arguments or "self" not in arguments:
+        return ""
+    method, parameters = ("executemany", "params_seq") if "params_seq" in arguments else ("execute", "params")
+    return _statement(arguments["self"], method, [arguments["query"], arguments.get(parameters)])
 
 
 def _connection_id(cursor: Any) -> int:
@@ -63,9 +119,15 @@ def _with_observer(base: type) -> type:
     def observed(method: str) -> Callable[..., Any]:
         # The application's class decides the names of the parameters, so all arguments pass through unchanged.
         def call(cursor: Any, /, *arguments: Any, **options: Any) -> Any:
-            if observer := _observers.get(_connection_id(cursor)):
-                observer(_statement(cursor, method, [*arguments, *options.values()]))
-            return getattr(super(subclass, cursor), method)(*arguments, **options)
+            run = getattr(super(subclass, cursor), method)
+            if not (observation := _observations.get(_connection_id(cursor))):
+                return run(*arguments, **options)
+            observation.has_seen_statement = True
+            try:
+                observation.observer(_statement(cursor, method, [*arguments, *options.values()]))
+                return run(*arguments, **options)
+            finally:
+                observation.has_seen_statement = False
 
         return call
 
