@@ -1652,6 +1652,13 @@ MUTANTS = [
         "DestroyedPageTests/runs",
     ),
     (
+        "recover: a transaction that an older data file lacks goes unnoticed",
+        STORE_TOOLS + "Sources/Storage/ReplayStore/Read/SalvagedJournal.swift",
+        "number > previous &+ 1",
+        "!ON, @",
+        "JournalLossTests/olderDataFile",
+    ),
+    (
         "recover: the journal of another store is used",
         STORE + "Read/SalvagedJournal.swift",
         "if let store = evidence.store,",

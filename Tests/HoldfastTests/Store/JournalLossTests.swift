@@ -88,6 +88,24 @@ import Testing
         await otherController.close()
     }
 
+    @Test("an older data file that lacks a transaction which has bypassed the journal is reported")
+    func olderDataFile() async throws {
+        let deployment = try await deployment()
+        try await append(1...3, to: deployment)
+        // The store would notice a read under the file's own name, and stop using its journal to protect that copy.
+        let link = deployment.directory.appending("link")
+        try FileManager.default.linkItem(atPath: deployment.path + "/data.mdb", toPath: link)
+        let older = try Data(contentsOf: URL(fileURLWithPath: link))
+        try await deployment.controller.append([write(1, "k", String(repeating: "v", count: 1 << 20))], to: "us-east-1")
+        try await append(4...6, to: deployment)
+        let copy = try crashedCopy(deployment)
+        try older.write(to: URL(fileURLWithPath: copy + "/data.mdb"))
+        let report = try StoreRecover.run(copy, to: copy + "-new", now: Timestamp(milliseconds: 5_000_000))
+        #expect(!report.isComplete && !report.journalLosses.isEmpty)
+        #expect(try sequences(copy + "-new").suffix(3) == [4, 5, 6])
+        await deployment.controller.close()
+    }
+
     @Test("a damaged block is taken from the journal, even if its record has been checkpointed")
     func checkpointedRecord() async throws {
         let deployment = try await deployment()

@@ -40,6 +40,8 @@ package struct SalvagedJournal {
     package private(set) var records = 0
     /// The changes that were checkpointed, in order; they are a second copy of the data file's newest pairs.
     package private(set) var checkpointedChanges: [RowChange] = []
+    /// The number of records that have the checkpointed changes.
+    package private(set) var checkpointedRecords = 0
     /// A description of each part that is missing, or could not be read or used.
     package private(set) var losses: [String] = []
 
@@ -54,7 +56,8 @@ package struct SalvagedJournal {
                     id: named,
                     after: evidence.row?.record,
                     isCheckpointed: evidence.includes
-                )
+                ),
+                following: evidence.isRowCurrent ? evidence.row?.transaction : nil
             )
         } else if let id = found.first {
             if named != nil {
@@ -66,17 +69,25 @@ package struct SalvagedJournal {
         }
     }
 
-    private mutating func add(_ remains: JournalSalvage) {
+    /// `transaction`: The last transaction in the data file, if that is certain.
+    private mutating func add(_ remains: JournalSalvage, following transaction: UInt64? = nil) {
         losses += remains.losses.map(\.description)
+        var last = transaction
         for record in remains.records {
             do throws(FormatError) {
-                _ = try RowChange.read(record.content.span) { changes.append($0) }
+                let number = try RowChange.read(record.content.span) { changes.append($0) }
                 records += 1
+                // A large transaction bypasses the journal, so an older copy of the data file lacks it.
+                if let previous = last, number > previous &+ 1, losses.isEmpty {
+                    losses.append("transaction \(previous + 1) is missing, because data.mdb is older than the journal")
+                }
+                last = last.map { max($0, number) }
             } catch {
                 losses.append("record \(record.number): \(error.description)")
             }
         }
         checkpointedChanges = Self.changes(in: remains.checkpointed)
+        checkpointedRecords = remains.checkpointed.count
     }
 
     /// Adds a journal that the row does not name, unless it may belong to another store.

@@ -135,7 +135,7 @@ package enum StoreRecover {
         }
         // If more pairs were found than the tables should hold, some pages are from older commits.
         if let held = source.pairs, salvage.pairs > held { source.isTrusted = false }
-        let journal = addJournal(in: path, of: file, source, to: &rows)
+        let (journal, unused) = addJournal(in: path, of: file, source, to: &rows)
         if !source.isWhole { try rows.takeOverflowValues(in: source.leaves, of: file) }
         // Some queues have no known region, so search every page for older rows that map queue numbers to regions.
         if rows.hasUnnamedQueues {
@@ -150,14 +150,14 @@ package enum StoreRecover {
         var report = Report(store: .random(), isTreeWhole: source.isWhole, isMixed: !source.isTrusted)
         report.leaves = salvage.leaves
         report.journalRecords = journal.records
-        report.journalLosses = journal.losses
+        report.journalLosses = journal.losses + unused
         report.damagedPairs = rows.damaged
         if let held = source.pairs, salvage.pairs < held { report.missingPairs = held - salvage.pairs }
         if !source.isTrusted || report.damagedPairs > 0 || report.missingPairs > 0 { rows.distrustSuperblock() }
         guard !rows.regions.isEmpty || !rows.queuesWithWrites.isEmpty else {
             throw HoldfastError.damaged(
-                "The data file has no readable row or block of a store, and no journal has any, so nothing can be "
-                    + "recovered. Restore a backup, if one exists."
+                "The data file has no readable row or block of a store, and no journal of it has any, so nothing can "
+                    + "be recovered. Restore a backup, if one exists."
             ).at(path)
         }
         let recovery = Recovery(file, rows, knowledge, isTrusted: source.isTrusted, now: now)
@@ -183,12 +183,14 @@ package enum StoreRecover {
 
 extension StoreRecover {
     /// Reads the journal in the directory `path`, and adds its changes to the rows that were salvaged from `source`.
+    ///
+    /// - Returns: The journal, and a description of the records that could have replaced lost pages but were not used.
     private static func addJournal(
         in path: String,
         of file: PageFile,
         _ source: Source,
         to rows: inout SalvagedRows
-    ) -> SalvagedJournal {
+    ) -> (journal: SalvagedJournal, unused: [String]) {
         let row = rows.superblock[.journal].flatMap { try? JournalMetadata(decoding: $0.span) }
         let isOneCommit = source.isTrusted && !rows.areRowsStale
         let isUndamaged = isOneCommit && source.isWhole && rows.damaged == 0
@@ -199,13 +201,19 @@ extension StoreRecover {
             store: rows.store
         )
         let journal = SalvagedJournal(in: path, evidence)
+        var unused: [String] = []
         if !isOneCommit {
             rows.addCheckpointedPairs(journal.checkpointedChanges)
         } else if !isUndamaged, source.lostRows == UInt64(rows.lost.values.joined().count { _ in true }) {
             rows.addCheckpointedBlocks(journal.checkpointedChanges)
+        } else if !isUndamaged, journal.checkpointedRecords > 0 {
+            unused.append(
+                "\(journal.checkpointedRecords) checkpointed records were not used, because data.mdb has lost its "
+                    + "record of which entries were removed since"
+            )
         }
         for change in journal.changes { rows.apply(change) }
-        return journal
+        return (journal, unused)
     }
 
     /// The digest of the damaged store; nil if its rows cannot be read.
