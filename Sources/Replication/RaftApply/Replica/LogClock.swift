@@ -120,6 +120,9 @@ final class LogClock: Sendable {
     /// Whether a command has been applied, so that ``now`` no longer uses the wall clock.
     var hasLogTime: Bool { state.withLock { $0.applied.milliseconds != 0 } }
 
+    /// Whether the wall clocks of a majority are known.
+    var hasWallClockBounds: Bool { state.withLock { $0.wallClockBounds != nil } }
+
     /// The time for a proposal, and how far it is ahead of the last applied entry.
     var now: (time: Timestamp, elapsedMilliseconds: Int64) {
         state.withLock { state in

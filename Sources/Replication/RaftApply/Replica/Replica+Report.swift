@@ -101,11 +101,30 @@ extension Replica {
     func confirmTime(since started: Int64) async throws(HoldfastError) {
         // Only the first command of the log may use the wall clock, not the first one of an empty replica.
         if !clock.hasLogTime { try await waitUntilApplied(try await engine.barrier(), since: started) }
-        // After all members were down, the log's time must jump before the first write. Otherwise that write would seem
-        // to be as old as the outage.
+        try await catchUpWithWallClocks()
+    }
+
+    /// Lets the log's time jump before the first write after all members were down.
+    ///
+    /// Otherwise that write would seem to be as old as the outage.
+    func catchUpWithWallClocks() async throws(HoldfastError) {
         guard clock.source.wallMilliseconds - clock.now.time.milliseconds > 2000 else { return }
+        try await waitForFirstReports()
         if let readAt = condition.withLock({ $0.table.readAt }), clock.steadyMilliseconds - readAt < 100 { return }
         try await readMembers()
+    }
+
+    /// Gives the members of a cluster that has just started from a backup the time to report their clocks.
+    ///
+    /// Until they have, the log's time is that of the backup, and a new write would seem to be as old.
+    private func waitForFirstReports() async throws(HoldfastError) {
+        // The wait is counted in real time, because a test's clock may stand still.
+        for _ in 0..<30 where rollbacks > 0 && !clock.hasWallClockBounds {
+            guard clock.steadyMilliseconds - condition.withLock({ $0.startedAt }) < options.reportMillisecondsMax,
+                (try? await Task.sleep(for: .milliseconds(100))) != nil
+            else { return }
+            try await readMembers()
+        }
     }
 
     // MARK: The size of the log
