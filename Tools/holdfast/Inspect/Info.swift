@@ -52,7 +52,7 @@ struct Info: ParsableCommand {
         var more = (snapshot?.fields ?? []) + Self.fields(superblock.unqueued) + machine.configuration.fields
         // New fields go last, because scripts may select the columns of CSV by number.
         more.append(Field("closedCleanly", shutdown?.isClean, as: "last shutdown", shutdown?.text))
-        if superblock.mode != .local { more += try Self.indices(reader) }
+        if superblock.mode != .local { more += Self.indices(reader) }
         try format.print(
             [
                 Field("store", argument.store), Field("uuid", superblock.store.description),
@@ -82,10 +82,13 @@ struct Info: ParsableCommand {
     }
 
     /// The index of a replica's last command, and the index after which its engine must deliver the log again.
-    private static func indices(_ reader: StoreReader) throws(HoldfastError) -> [Field] {
-        let (applied, processed) = try reader.withSnapshot { (view) throws(HoldfastError) in
+    ///
+    /// A store in which they cannot be read is still described; `check` reports the damage.
+    private static func indices(_ reader: StoreReader) -> [Field] {
+        let found = try? reader.withSnapshot { (view) throws(HoldfastError) in
             (try view.lastCommandIndex(), view.superblock.processedIndex)
         }
+        guard let (applied, processed) = found else { return [] }
         return [
             Field("appliedIndex", applied, as: "applied index", "\(applied)"),
             Field("durableIndex", max(applied, processed), as: "durable index", "\(max(applied, processed))"),
