@@ -52,6 +52,9 @@ extension Recorder {
         #if !RELEASE_1_1_0 && !RELEASE_1_2_0
         health.firstSessionIndex = 1_000_000
         #endif
+        #if !RELEASE_1_1_0 && !RELEASE_1_2_0 && !RELEASE_1_3_0
+        health.isLeading = true
+        #endif
         var report = MemberReport(
             member: "complete",
             syncedIndex: 1,
