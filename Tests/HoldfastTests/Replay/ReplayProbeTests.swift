@@ -167,8 +167,9 @@ private struct DelayingTarget: ReplayTarget {
         let service = ReplayService(deployment.controller, sinks: [region: target])
         let running = Task { try await service.run() }
         let begun = time.elapsedMilliseconds
-        try await time.advance(tasks: 2) { probes.withLock { $0 } > 20 }
-        #expect(time.elapsedMilliseconds - begun < 20_000)
+        try await time.advance(tasks: 2) { probes.withLock { $0 } > 4 }
+        // Each response suspends the probes for a few seconds, which leaves the next requests to the batch.
+        #expect((5000..<20_000).contains(time.elapsedMilliseconds - begun))
         service.shutDown()
         try await running.value
         await deployment.controller.close()
