@@ -44,7 +44,9 @@ final class TransientStore: ReplayQueues {
     private let state: Lock<State>
 
     /// The store is closed whenever the replay is about to wait for at least this many milliseconds.
-    private static let waitMilliseconds: Int64 = 20
+    ///
+    /// Closing it would prolong a shorter wait, such as that between two requests to a rate-limited region.
+    private static let waitMilliseconds = Int64(freeMilliseconds)
     /// During a send to a region that failed before, the store is closed after this many milliseconds.
     private static let sendMilliseconds: Int64 = 200
     /// The time in milliseconds for which the replay may keep the store open before it gives other processes a turn.
