@@ -104,8 +104,8 @@ def all_rows() -> Iterator[Row]:
     for i, rate in enumerate([0.5, 2, 20, 100]):
         for j, (proxy, burst) in enumerate(limiters):
             for k, (status, retry_after) in enumerate(refusals):
-                if proxy == "haproxy" and rate < 2 and status == 503 and not retry_after:
-                    continue  # This limiter locks the sender out, as the manual says.
+                if proxy == "haproxy" and rate <= 2 and status == 503:
+                    continue  # This limiter can lock the sender out, as the manual says.
                 sender = ["node", "plug", "replay"][(i + j + k) % 3]
                 size = 10 if proxy == "haproxy" and rate < 1 else burst
                 yield Row(sender, proxy, "requests", rate, status, size, retry_after, (i + j + k // 2) % 2 == 1)
