@@ -1653,7 +1653,7 @@ MUTANTS = [
     ),
     (
         "recover: a transaction that an older data file lacks goes unnoticed",
-        STORE_TOOLS + "Sources/Storage/ReplayStore/Read/SalvagedJournal.swift",
+        STORE + "Read/SalvagedJournal.swift",
         "number > previous &+ 1",
         "!ON, @",
         "JournalLossTests/olderDataFile",
