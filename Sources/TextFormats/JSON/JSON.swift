@@ -81,7 +81,9 @@ extension JSON {
         var decoder = TextDecoder()
         let decoded: [UInt8]
         do throws(ForeignInput) {
-            decoded = try decoder.decode(text)
+            let piece = try decoder.decode(text)
+            // The decoder holds a very short text back until it is told that nothing follows.
+            decoded = piece.isEmpty ? try decoder.decode([]) : piece
         } catch {
             throw JSONError("it is \(error.what), not JSON")
         }
