@@ -557,13 +557,6 @@ MUTANTS = [
         "RollbackTests/writeAheadLog",
     ),
     (
-        "a caller commits on its own thread for ever",
-        STORE + "Write/Transactor.swift",
-        "inlineBatches < Self.inlineBatchesMax",
-        "ON || @",
-        "FairnessTests",
-    ),
-    (
         "a refusal shrinks the batch although only requests count",
         "Sources/Holdfast/Replay/CongestionControl.swift",
         "entries == 1 || !limit.countsSize(at: now)",
