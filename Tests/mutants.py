@@ -592,6 +592,13 @@ MUTANTS = [
         "MemberStateTests/stopped",
     ),
     (
+        "a stopped member leaves no record",
+        REPLICA + "StateMachine/FailoverStateMachine.swift",
+        "directory.markStopped(failure)",
+        "if !ON { @ }",
+        "MemberStateTests/stopped",
+    ),
+    (
         "the replay repeats an acknowledgement beyond the end of its queue",
         "Sources/Holdfast/Replay/RegionReplay+Send.swift",
         ".positionOutOfRange: throw",
