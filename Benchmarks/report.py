@@ -38,6 +38,8 @@ ROWS = [
     ("append-256-16384-json", "256 a durable batch, values of 16 KiB"),
     ("callers-64-128-json", "64 callers, the others as a loop in C"),
     ("tasks-64-128-json", "64 Swift tasks, one durable write each"),
+    ("tasks-64-one-processor-128-json", "64 Swift tasks, on one processor"),
+    ("tasks-64-busy-128-json", "64 Swift tasks, beside a busy task"),
     ("drain-128-json", "read all in order"),
     ("replay-128-json", "read and acknowledge 256 at a time"),
     ("churn-100000-128-json", "256 in and 256 out, 100,000 pending"),

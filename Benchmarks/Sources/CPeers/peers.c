@@ -2,11 +2,14 @@
 #define _GNU_SOURCE
 #include "common.h"
 
+#include <dirent.h>
 #include <dlfcn.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <ftw.h>
 #include <leveldb/c.h>
 #include <lmdb.h>
+#include <sched.h>
 #include <sqlite3.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
@@ -149,6 +152,23 @@ void peer_sync(const char *directory) {
     if (file < 0) return;
     syncfs(file);
     close(file);
+}
+
+bool peer_confine(bool is_confined) {
+    static cpu_set_t original;
+    if (CPU_COUNT(&original) == 0 && sched_getaffinity(0, sizeof original, &original) != 0) return false;
+    cpu_set_t wanted = original;
+    for (int cpu = 0; is_confined && CPU_COUNT(&wanted) > 1; cpu++) CPU_CLR(cpu, &wanted);
+    DIR *threads = opendir("/proc/self/task");
+    if (!threads) return false;
+    bool is_done = true;
+    for (struct dirent *entry; (entry = readdir(threads));) {
+        pid_t thread = atoi(entry->d_name);
+        // A thread may have exited since it was listed.
+        if (thread > 0 && sched_setaffinity(thread, sizeof wanted, &wanted) != 0 && errno != ESRCH) is_done = false;
+    }
+    closedir(threads);
+    return is_done;
 }
 
 static uint64_t disk_bytes;

@@ -44,6 +44,8 @@ struct Goal: Sendable {
         row("callers-256-", "lmdb-blocks-zstd", nil, 0.95),
         row("callers-1024-", "lmdb-blocks", 0.8, nil),
         row("callers-1024-", "lmdb-blocks-zstd", nil, 0.8),
+        row("tasks-", "sqlite", 1.0, 1.0),
+        row("tasks-", "rocksdb", 1.0, 1.0),
         row("drain-128-json", "lmdb-blocks", 0.95, nil),
         row("drain-128-json", "lmdb-blocks-zstd", nil, 0.95),
         row("drain-128-json", "sqlite", 8, 5),

@@ -2,6 +2,7 @@
 // pointer is made in `init`, freed in `deinit`, and never leaves this file.
 
 private import CPeers
+import Dispatch
 
 /// The error of a peer.
 struct PeerError: Error, CustomStringConvertible {
@@ -145,6 +146,9 @@ enum System {
     /// Writes the cached data of a directory's file system to the disk; an error does no harm.
     static func sync(_ directory: String) { unsafe peer_sync(directory) }
 
+    /// Confines all threads of the process to one processor, or releases them; returns false if that fails.
+    static func confineToOneProcessor(_ isConfined: Bool) -> Bool { peer_confine(isConfined) }
+
     /// The disk space of the files below a directory, in bytes; nil if it cannot be read.
     static func diskBytes(below directory: String) -> UInt64? {
         let bytes = unsafe peer_disk_bytes(directory)
@@ -198,5 +202,15 @@ private func withBatch<Result>(
             )
             return unsafe withUnsafePointer(to: batch) { unsafe body($0) }
         }
+    }
+}
+
+/// Runs one job at a time.
+final class SerialTaskExecutor: TaskExecutor {
+    private let queue = DispatchQueue(label: "holdfast.bench.tasks")
+
+    func enqueue(_ job: consuming ExecutorJob) {
+        let job = UnownedJob(job)
+        queue.async { unsafe job.runSynchronously(on: self.asUnownedTaskExecutor()) }
     }
 }

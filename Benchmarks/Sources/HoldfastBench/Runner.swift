@@ -144,9 +144,13 @@ struct Runner {
         case .callers(let count):
             seat.expected.add(records, all, first: seat.expected.last + 1)
             return try await contestant.append(records, all, callers: count)
-        case .tasks(let count):
+        case .tasks(let count, let processors):
+            // A service has usually had single callers before its load rises. Without them, Holdfast would still expect
+            // the tasks of the previous turn, and the turn would not show whether it notices new ones.
+            seat.expected.add(records, 0..<8, first: seat.expected.last + 1)
+            _ = try await contestant.append(records, 0..<8, batch: 1)
             seat.expected.add(records, all, first: seat.expected.last + 1)
-            return try await contestant.append(records, all, tasks: count)
+            return try await processors.run { try await contestant.append(records, all, tasks: count) }
         case .drain:
             var sum = RecordSum()
             let cost = try await contestant.read(max: Int.max, into: &sum)

@@ -5,7 +5,7 @@ enum Job: Sendable {
     /// Appends from this number of callers, each with one write under way.
     case callers(Int)
     /// Appends from this number of Swift tasks, each with one write under way, also with the peers.
-    case tasks(Int)
+    case tasks(Int, Processors)
     /// Reads all entries in order, without removing them.
     case drain
     /// Reads all entries in batches of 256, and acknowledges each batch durably before the next.
@@ -49,7 +49,7 @@ struct Work: Sendable {
         case .replay where pending > 0: "replay-deep-\(pending)-\(suffix)"
         case .append(let batch): "append-\(batch)-\(suffix)"
         case .callers(let count): "callers-\(count)-\(suffix)"
-        case .tasks(let count): "tasks-\(count)-\(suffix)"
+        case .tasks(let count, let processors): "tasks-\(count)-\(processors.name)\(suffix)"
         case .drain: "drain-\(suffix)"
         case .replay: "replay-\(suffix)"
         case .acknowledge(let batch): "acknowledge-\(batch)-\(suffix)"
@@ -69,7 +69,8 @@ struct Work: Sendable {
         case .append(1): "one caller, one durable write at a time, \(values)"
         case .append(let batch): "append, \(batch) a durable batch, \(values)"
         case .callers(let count): "\(count) callers with one durable write each, peers as one C loop, \(values)"
-        case .tasks(let count): "\(count) Swift tasks with one durable write each, \(values)"
+        case .tasks(let count, let processors):
+            "\(count) Swift tasks with one durable write each\(processors.title), \(values)"
         case .drain: "drain in order, every byte hashed, \(values)"
         case .replay: "drain and acknowledge \(Self.group) at a time, durable each, \(values)"
         case .acknowledge(let batch): "acknowledge \(batch) at a time, durable each, by processor time, \(values)"
@@ -126,6 +127,8 @@ struct Work: Sendable {
         return switch job {
         // The variants of a store only do batches of JSON, which is enough to compare them.
         case .callers where isVariant, .tasks where isVariant: false
+        // Its server is another process, which would have a processor of its own.
+        case .tasks(_, .one) where name == "redis": false
         case _ where isVariant && kind != .json: false
         // This shows how the cost grows with the number of pending entries, for Holdfast alone.
         case .append where pending > 0, .replay where pending > 0: name.hasPrefix("holdfast")
@@ -206,7 +209,9 @@ struct Work: Sendable {
             let calls = min(500, 12_800 / callers)
             works.append(Work(job: .callers(callers), kind: .json, valueSize: 128, entries: callers * calls))
         }
-        works.append(Work(job: .tasks(64), kind: .json, valueSize: 128, entries: 64 * 200))
+        for processors in [Processors.free, .one, .busy] {
+            works.append(Work(job: .tasks(64, processors), kind: .json, valueSize: 128, entries: 64 * 200))
+        }
         for (batch, calls) in [(256, 100), (4096, 20)] {
             works.append(Work(job: .acknowledge(batch: batch), kind: .json, valueSize: 128, entries: batch * calls))
         }

@@ -101,6 +101,9 @@ bool peer_count(peer_counts *counts);
 /// Writes what is in memory of the file system that holds a directory.
 void peer_sync(const char *directory);
 
+/// Confines all threads of the process to one processor, or gives them their original ones; false if that fails.
+bool peer_confine(bool is_confined);
+
 /// The bytes that the files below a directory take on the disk; UINT64_MAX when they cannot be told.
 uint64_t peer_disk_bytes(const char *directory);
 
