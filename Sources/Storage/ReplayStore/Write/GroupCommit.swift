@@ -1,7 +1,7 @@
 internal import Dispatch
 internal import HoldfastPlatform
 internal import Logging
-private import Synchronization
+internal import Synchronization
 
 /// Group commit: concurrent calls share one transaction and one sync.
 ///
@@ -11,7 +11,8 @@ private import Synchronization
 /// because they usually submit again at once; ``Staged/nextWriterStep()`` has the rule.
 ///
 /// If syncs are fast and the batch is small, the last expected caller to arrive runs the transaction on its own thread,
-/// which saves two thread switches. Otherwise the dedicated writer thread runs it.
+/// which saves two thread switches. Otherwise the dedicated writer thread runs it. Such a caller does not suspend, so
+/// it regularly gives way to the tasks that wait for its thread; see ``yieldToOtherTasks()``.
 ///
 /// The invariant is that at most one transaction runs at a time. A thread can take work only while `isRunning` is
 /// false, and it sets that flag under the same `staged` lock. Appends run in the order of their submission, and a
@@ -29,6 +30,10 @@ final class GroupCommit: Sendable {
     /// Whether the store has run out of space since its last compaction.
     let hasRunOutOfSpace = Lock(false)
     let disk = DiskWatch()
+    /// Whether the caller that has run the last transaction must call ``yieldToOtherTasks()``.
+    ///
+    /// It mirrors ``Staged/isYieldDue``, so that each caller can check it without taking the lock.
+    let isYieldDue = Atomic(false)
 
     /// Stages work for the next transaction; returns an error if the store is closing or poisoned.
     ///
@@ -56,9 +61,21 @@ final class GroupCommit: Sendable {
         let next = transactor.withLock { $0?.perform(work, isOnCallersThread: isOnCallersThread) }
         let wakes = staged.withLock { staged in
             staged.transactionFinished(next ?? Transactor.BatchingHints())
+            isYieldDue.store(staged.isYieldDue, ordering: .relaxed)
             return staged.claimWakeup()
         }
         if wakes { writerWakeup.signal() }
+    }
+
+    /// Lets the tasks run that wait for the caller's thread.
+    ///
+    /// With only one free thread, as on a single processor, they could otherwise neither run nor submit their calls, so
+    /// each call would take a sync of its own. Until the caller returns from here, their calls go to the writer thread.
+    /// They therefore suspend, and form a batch. If there are no such tasks, no thread switch is needed.
+    func yieldToOtherTasks() async {
+        isYieldDue.store(false, ordering: .relaxed)
+        await Task.yield()
+        staged.withLock { $0.callerHasYielded() }
     }
 
     /// Removes an append whose transaction has not begun and returns its waiting task; nil if it is not staged.
@@ -267,12 +284,22 @@ extension GroupCommit {
         /// The number of staged requests when the writer thread last polled; -1 if it has not polled since the last
         /// commit.
         private var countAtLastPoll = -1
+        /// How many more transactions may have a single request before its caller must yield.
+        private var loneTransactionsLeft = loneTransactionsMax
         var isClosing = false
         var hasWriterExited = false
         var poison: HoldfastError?
         var closeWaiters: [CheckedContinuation<Void, Never>] = []
 
         var count: Int { controls.count + appends.count }
+
+        /// Only commits of less than half a millisecond run on a caller's thread, so this many take about 8 ms at most.
+        private static let loneTransactionsMax = 16
+
+        /// Whether a lone caller may have kept its thread for so long that other tasks must get a turn.
+        var isYieldDue: Bool { loneTransactionsLeft == 0 }
+
+        mutating func callerHasYielded() { loneTransactionsLeft = Self.loneTransactionsMax }
 
         /// What the writer thread does next.
         enum Step {
@@ -290,10 +317,10 @@ extension GroupCommit {
         ///
         /// That requires a small batch in which all expected requests have arrived. Otherwise the result is nil.
         mutating func takeInlineBatch() -> Batch? {
-            guard canRunInline, !isRunning, count >= expectedRequests, bytes < AppendCall.inlineBytesMax else {
-                return nil
-            }
-            return WaitingRequests.exist ? nil : takeBatch()
+            guard canRunInline, !isRunning, count >= expectedRequests, bytes < AppendCall.inlineBytesMax, !isYieldDue,
+                !WaitingRequests.exist
+            else { return nil }
+            return takeBatch()
         }
 
         /// Records that a transaction has finished, and sets the batching parameters for the next one.
@@ -351,6 +378,8 @@ extension GroupCommit {
                 }
                 end += 1
             }
+            // A caller that is alone right after a shared transaction has probably just overtaken the other callers.
+            loneTransactionsLeft = count > 1 ? 1 : max(0, loneTransactionsLeft - 1)
             isRunning = true
             let work = Batch(controls: controls, appends: appends.takeFirst(end))
             controls = []
