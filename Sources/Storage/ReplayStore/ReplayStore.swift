@@ -236,8 +236,8 @@ package final class ReplayStore: Sendable {
         var transaction = StoreTransaction(core)
         if !core.rows.has(.superblock) { transaction.createTables() }
         let value = try prepare(&transaction)
-        if let failure = core.failure { throw failure }
-        guard core.changeCount > 0 || !wasClosed || core.hasUncheckpointedChanges else {
+        if let failure = core.running.failure { throw failure }
+        guard core.running.changeCount > 0 || !wasClosed || core.hasUncheckpointedChanges else {
             // The data file is complete and synced, so any journal files are obsolete and can be removed. This would
             // not be safe after an unclean shutdown, when the commit that made them obsolete may exist only in the page
             // cache.
@@ -245,7 +245,7 @@ package final class ReplayStore: Sendable {
             return value
         }
         core.space.reserveSpaceForRemoval()
-        core.superblockChanged = core.superblockChanged || core.changeCount == 0
+        core.running.superblockChanged = core.running.superblockChanged || core.running.changeCount == 0
         try transaction.prepareCommit()
         do throws(StoreCore.PersistFailure) {
             try core.checkpoint(keepsJournal: false)
@@ -398,7 +398,7 @@ package final class ReplayStore: Sendable {
             let control = GroupCommit.Control(
                 valueSizes: puts,
                 run: { transaction in
-                    let before = transaction.core.changeCount
+                    let before = transaction.core.running.changeCount
                     do throws(HoldfastError) {
                         let value = try body(&transaction)
                         outcome.withLock { $0 = .success(value) }
@@ -406,7 +406,7 @@ package final class ReplayStore: Sendable {
                     } catch {
                         // An error after the first change would leave a partial update, so it aborts the whole
                         // transaction.
-                        return transaction.core.changeCount == before ? error : transaction.abort(with: error)
+                        return transaction.core.running.changeCount == before ? error : transaction.abort(with: error)
                     }
                 },
                 complete: { waiting.resume(returning: $0) }
@@ -449,8 +449,8 @@ extension StoreTransaction {
         for table in [Table.superblock, .regions, .controller, .history, .lost, .dictionaries, .raft] {
             createTable(table)
         }
-        core.superblockChanged = true
-        core.changeCount += 1
+        core.running.superblockChanged = true
+        core.running.changeCount += 1
         FaultPoint.reach(.tablesMake)
     }
 }

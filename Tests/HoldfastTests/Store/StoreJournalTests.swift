@@ -96,7 +96,7 @@ import Testing
     @Test("a transaction without changed rows leaves a journal that can be read") func noRows() async throws {
         let deployment = try await deployment()
         try await deployment.controller.append([write(1)], to: region)
-        for _ in 0..<3 { try await deployment.controller.store.transact { $0.core.changeCount += 1 } }
+        for _ in 0..<3 { try await deployment.controller.store.transact { $0.core.running.changeCount += 1 } }
         let copy = deployment.directory.appending("crashed")
         try copyCrashed(deployment.path, to: copy)
         let controller = try await open(copy)

@@ -51,7 +51,7 @@ final class WriterHold: Sendable {
                 self.isHeld.store(true, ordering: .releasing)
                 self.gate.wait()
                 guard let failure else { return }
-                transaction.core.failure = failure
+                transaction.core.running.failure = failure
                 throw failure
             }
         }
@@ -77,7 +77,7 @@ extension RegionFailoverController {
         }
         let failure = HoldfastError(code: .ioFailed, message: "a test")
         try? await store.transact { (transaction) throws(HoldfastError) in
-            transaction.core.failure = failure
+            transaction.core.running.failure = failure
             throw failure
         }
     }

@@ -254,9 +254,9 @@ extension ReplayStore {
             // replica this transaction throws, as does the next command that needs the block.
             let time = now()
             let isRepaired = try await transact { (transaction) throws(HoldfastError) in
-                let before = transaction.core.changeCount
+                let before = transaction.core.running.changeCount
                 _ = try transaction.headBlock(of: try transaction.queue(region), now: time, decoding: true)
-                return transaction.core.changeCount != before
+                return transaction.core.running.changeCount != before
             }
             guard isRepaired else {
                 throw HoldfastError(

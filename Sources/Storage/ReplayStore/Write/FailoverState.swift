@@ -115,7 +115,7 @@ package final class FailoverState: Sendable {
     ///
     /// They usually include the time, so that the store still knows after a crash how long each region has been silent.
     func store(_ transaction: inout StoreTransaction) throws(HoldfastError) {
-        let isTouched = transaction.core.forcesCommit
+        let isTouched = transaction.core.running.forcesCommit
         let (now, rows) = machines.withLock {
             machines -> (Timestamp?, (FailoverMachine.Snapshot, FailoverMachine.Snapshot?)?) in
             let now = time?.now

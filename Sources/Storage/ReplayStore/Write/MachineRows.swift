@@ -45,7 +45,7 @@ package enum MachineRows {
         }
         let features = core.superblock.incompatibleFeatures
         core.superblock.setFeatures(for: record)
-        if core.superblock.incompatibleFeatures != features { core.superblockChanged = true }
+        if core.superblock.incompatibleFeatures != features { core.running.superblockChanged = true }
     }
 
     /// Reads the snapshot that ``store(_:over:_:)`` wrote, for the regions that the store has.

@@ -36,7 +36,7 @@ extension StoreCore {
     /// transaction to use the space that is reserved for acknowledgements. `inDataFile` forces a checkpoint, so that
     /// this transaction and all earlier ones are in the data file on return.
     func persist(onlyRemoves: Bool, inDataFile: Bool) throws(PersistFailure) {
-        guard changeCount > 0 || hasUncheckpointedChanges else { return }
+        guard running.changeCount > 0 || hasUncheckpointedChanges else { return }
         // LMDB's last commit must be our last checkpoint or the one in progress. Anything else means that another
         // process has written to the file.
         let last = try? environment.information().lastTransaction
@@ -81,7 +81,7 @@ extension StoreCore {
 
     private func writeJournalRecord(onlyRemoves: Bool, staysInFile: Bool) throws(JournalError) -> Bool {
         try journal.write(
-            transactionChanges,
+            running.changes,
             transaction: lastTransaction + 1,
             after: checkpointNumber,
             onlyRemoves: onlyRemoves,

@@ -26,7 +26,6 @@ package final class StoreCore {
     var hasMergedSmallBlocks = false
     /// The changes since the background checkpoint began, which become the memtable when it finishes.
     private var nextMemtable: Memtable?
-    private(set) var transactionChanges: [RowChange] = []
     /// The write-ahead journal, which makes small transactions durable.
     var journal: StoreJournal
     /// Keeps the files consistent while another program copies them.
@@ -61,26 +60,8 @@ package final class StoreCore {
     var arePagesVerified = false
     /// The number of the last committed transaction.
     var lastTransaction: UInt64 = 0
-
-    // MARK: The running transaction
-
-    /// The queues that the transaction uses, including those that it removes.
-    private(set) var touchedQueues: [QueueState] = []
-    var superblockChanged = false
-    var eventsChanged = false
-    var retainedChangesAreDirty = false
-    var requeuesChanged = false
-    /// Whether the transaction commits even without changes.
-    var forcesCommit = false
-    /// Whether all appends of the transaction together fit within the queue limits, so that their individual capacity
-    /// checks can be skipped.
-    var hasRoomForAll = false
-    /// The number of changes that the transaction has made; if it is 0, there is nothing to commit.
-    var changeCount = 0
-    /// The failure that aborts the whole transaction, not only the call that caused it; nil if there is none.
-    var failure: HoldfastError?
-    /// Whether the failed transaction should be retried after a checkpoint.
-    var needsCheckpoint = false
+    /// The state of the running transaction, or of the last one until the next begins.
+    var running = RunningTransaction()
 
     /// Creates the state without reading any rows.
     ///
@@ -126,9 +107,9 @@ package final class StoreCore {
     /// Finishes the current transaction and, if it committed, publishes its changes to readers.
     func endTransaction(committed: Bool) {
         failover?.endTransaction(committed: committed)
-        guard committed, !transactionChanges.isEmpty else { return }
+        guard committed, !running.changes.isEmpty else { return }
         catalog.withLock {
-            $0.add(transactionChanges, to: (memtable, nextMemtable))
+            $0.add(running.changes, to: (memtable, nextMemtable))
             $0.epoch = epoch
         }
     }
@@ -155,8 +136,8 @@ package final class StoreCore {
     }
 
     // Swift enforces exclusive access to class properties at run time, unless it can prove that no other code runs
-    // during an access. To avoid those checks, the functions below move `memtable`, `transactionChanges` and
-    // `touchedQueues` into a local variable, change it, and move it back.
+    // during an access. To avoid those checks, the functions below move a memtable or an array into a local variable,
+    // change it, and move it back.
 
     /// Adds a change to the running transaction.
     func apply(_ change: RowChange) {
@@ -196,17 +177,17 @@ package final class StoreCore {
     }
 
     private func recordChange(_ change: RowChange) {
-        changeCount += 1
-        var changes = exchange(&self.transactionChanges, with: [])
+        running.changeCount += 1
+        var changes = exchange(&running.changes, with: [])
         changes.append(change)
-        self.transactionChanges = changes
+        running.changes = changes
     }
 
     /// Adds a queue to those that the transaction uses.
     func touch(_ queue: QueueState) {
-        var queues = exchange(&touchedQueues, with: [])
+        var queues = exchange(&running.touchedQueues, with: [])
         queues.append(queue)
-        touchedQueues = queues
+        running.touchedQueues = queues
     }
 
     /// Records that the current transaction has committed and that its changes stay in the memtable.
@@ -222,7 +203,7 @@ package final class StoreCore {
         lastTransaction += 1
         memtable = Memtable()
         // The data file has these changes, so `endTransaction` must not add them to the catalog.
-        transactionChanges = []
+        running.changes = []
         publish()
     }
 
@@ -248,20 +229,12 @@ package final class StoreCore {
     private func updateHistoryCapacity() { historyCapacity = failover?.committed.configuration.historyCapacity ?? 0 }
 
     func beginTransaction() {
-        var (queues, changes) = (exchange(&touchedQueues, with: []), exchange(&self.transactionChanges, with: []))
-        for queue in queues { queue.beginTransaction() }
-        queues.removeAll(keepingCapacity: true)
-        changes.removeAll(keepingCapacity: true)
-        (touchedQueues, self.transactionChanges) = (queues, changes)
-        superblockChanged = false
-        eventsChanged = false
-        retainedChangesAreDirty = false
-        requeuesChanged = false
-        forcesCommit = false
-        hasRoomForAll = false
-        changeCount = 0
-        failure = nil
-        needsCheckpoint = false
+        var last = exchange(&running, with: RunningTransaction())
+        for queue in last.touchedQueues { queue.beginTransaction() }
+        // Reuse the arrays, which saves their allocations in each transaction.
+        last.touchedQueues.removeAll(keepingCapacity: true)
+        last.changes.removeAll(keepingCapacity: true)
+        running = RunningTransaction(changes: last.changes, touchedQueues: last.touchedQueues)
     }
 
     /// Opens every database of the store, replays the journal, and caches the rows that every transaction needs.

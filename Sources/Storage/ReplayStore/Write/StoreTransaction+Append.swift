@@ -21,7 +21,7 @@ extension StoreTransaction {
     /// If it does not, each call is checked individually.
     func precheckCapacity(for calls: [AppendCall]) {
         // An error only disables the shortcut: the append that caused it gets the same error from its own check.
-        core.hasRoomForAll =
+        core.running.hasRoomForAll =
             core.spaceRefusal == nil && !core.isReplicated && !core.superblock.hasWAL && (try? allFit(calls)) == true
     }
 
@@ -84,7 +84,8 @@ extension StoreTransaction {
     ///
     /// - Returns: The positions of the writes, one for each call.
     mutating func appendSingles(_ calls: [AppendCall], from start: Int) -> Range<UInt64> {
-        guard core.hasRoomForAll, calls[start].isSingle, let queue = core.queue(of: calls[start].regions[0]) else {
+        guard core.running.hasRoomForAll, calls[start].isSingle, let queue = core.queue(of: calls[start].regions[0])
+        else {
             return 0..<0
         }
         let first = queue.row.nextPosition + UInt64(queue.singles.count)
@@ -143,7 +144,9 @@ extension StoreTransaction {
     /// An error for a call that can never fit takes precedence over the others, so that the caller does not wait in
     /// vain.
     private mutating func checkCapacity(for call: AppendCall, admissions: inout [Admission]) throws(HoldfastError) {
-        guard !core.hasRoomForAll || call.turn != nil, admissions.contains(where: { $0.accepted > 0 }) else { return }
+        guard !core.running.hasRoomForAll || call.turn != nil, admissions.contains(where: { $0.accepted > 0 }) else {
+            return
+        }
         let earlierRefusal = call.turn?.earlierRefusal(in: call.regions)
         var refusal = earlierRefusal ?? core.spaceRefusal
         for index in admissions.indices where admissions[index].accepted > 0 {
@@ -362,7 +365,7 @@ extension StoreTransaction {
 
     /// Writes the rows of the table `seen` that changed.
     mutating func storeDeduplicationRows() throws(HoldfastError) {
-        for queue in core.touchedQueues where !queue.isRemoved {
+        for queue in core.running.touchedQueues where !queue.isRemoved {
             let seen = queue.seen
             for index in seen.indices { try store(&seen[index].ranges, of: seen[index], in: queue.seenTable) }
         }

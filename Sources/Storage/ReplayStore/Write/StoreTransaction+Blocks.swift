@@ -20,7 +20,7 @@ extension StoreTransaction {
     }
 
     package mutating func flushAllSingleWrites() throws(HoldfastError) {
-        for queue in core.touchedQueues { try flushSingleWrites(of: queue) }
+        for queue in core.running.touchedQueues { try flushSingleWrites(of: queue) }
     }
 
     /// Encodes the queue's buffered single writes and stores them as a block, so that later entries come after them.
@@ -252,7 +252,7 @@ extension StoreCore {
     func mergeAllSmallBlocks() throws(HoldfastError) {
         var transaction = StoreTransaction(self)
         while transaction.mergeNextGroup() {}
-        if changeCount > 0 { try transaction.prepareCommit() }
+        if running.changeCount > 0 { try transaction.prepareCommit() }
     }
 
     /// Clears every queue's list of merge candidates, because a checkpoint moves those blocks to the data file.

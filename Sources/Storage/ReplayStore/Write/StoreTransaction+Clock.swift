@@ -5,8 +5,8 @@ extension StoreTransaction {
     /// Stores how the store's time relates to the machine's clocks.
     package mutating func setClock(_ clock: StoreClock) {
         core.superblock.clock = clock
-        core.superblockChanged = true
-        core.changeCount += 1
+        core.running.superblockChanged = true
+        core.running.changeCount += 1
     }
 
     /// Restarts the store's clock when the store is opened, and returns it.

@@ -168,7 +168,7 @@ extension StoreTransaction {
         guard !queue.row.needsResync else { return }
         _ = try markResync(queue, now: now)
         core.retainedChanges.markedByMove.insert(queue.row.number)
-        core.retainedChangesAreDirty = true
+        core.running.retainedChangesAreDirty = true
     }
 
     /// Records that a move is no longer the only cause of a queue's mark.
@@ -176,6 +176,6 @@ extension StoreTransaction {
         guard core.retainedChanges.markedByMove.remove(queue.row.number) != nil else { return }
         // The end of the transaction writes the row again, unless it would be empty.
         try delete(RetainedChanges.markedByMoveKey, in: .superblock)
-        core.retainedChangesAreDirty = true
+        core.running.retainedChangesAreDirty = true
     }
 }

@@ -10,13 +10,13 @@ extension StoreTransaction {
     /// Changes of the acting primary, of states and of the configuration are also kept in the superblock, for longer.
     package mutating func record(_ events: [FailoverEvent]) throws(HoldfastError) {
         guard !events.isEmpty else { return }
-        core.changeCount += 1
-        core.eventsChanged = true
+        core.running.changeCount += 1
+        core.running.eventsChanged = true
         for event in events {
             let number = core.nextEvent
             core.nextEvent &+= 1
             guard core.historyCapacity > 0 else { continue }
-            if core.retainedChanges.add(event, number: number) { core.retainedChangesAreDirty = true }
+            if core.retainedChanges.add(event, number: number) { core.running.retainedChangesAreDirty = true }
             let key = Key.number(number)
             try put(EventRow.encoded(event), key: key, in: .history)
             FaultPoint.reach(.event)
@@ -37,6 +37,6 @@ extension StoreTransaction {
     package mutating func attribute(_ events: [FailoverEvent], to cause: LeadCause) {
         guard core.historyCapacity > 0, let epoch = events.lazy.compactMap(\.lead).last?.epoch else { return }
         core.retainedChanges.causes.add(cause, epoch: epoch)
-        core.retainedChangesAreDirty = true
+        core.running.retainedChangesAreDirty = true
     }
 }

@@ -121,7 +121,7 @@ extension StoreTransaction {
     package mutating func requireNumberingFeature() {
         guard core.superblock.incompatibleFeatures & Superblock.numberingFeature == 0 else { return }
         core.superblock.incompatibleFeatures |= Superblock.numberingFeature
-        core.superblockChanged = true
+        core.running.superblockChanged = true
     }
 }
 

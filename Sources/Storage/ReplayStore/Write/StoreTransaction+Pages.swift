@@ -28,8 +28,8 @@ extension StoreTransaction {
     /// It can continue if the only failure was a removal that was refused because LMDB would have freed the pages of
     /// other values.
     func clearFailureIfRecoverable(_ error: HoldfastError) -> Bool {
-        guard error.code == .damaged, core.failure == error else { return false }
-        core.failure = nil
+        guard error.code == .damaged, core.running.failure == error else { return false }
+        core.running.failure = nil
         return true
     }
 

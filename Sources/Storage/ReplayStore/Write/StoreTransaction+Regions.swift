@@ -26,7 +26,7 @@ extension StoreTransaction {
 
     /// Notes that a queue has changed: its row is written once, when the transaction ends.
     package mutating func markDirty(_ queue: QueueState) {
-        core.changeCount += 1
+        core.running.changeCount += 1
         queue.isDirty = true
         touch(queue)
     }
@@ -78,7 +78,7 @@ extension StoreTransaction {
         var row = RegionRow(number: number, startPosition: startPosition)
         row.limits = limits
         core.superblock.incompatibleFeatures |= row.features
-        core.superblockChanged = true
+        core.running.superblockChanged = true
         let queue = QueueState(region, row)
         core.queues[region] = queue
         markDirty(queue)

@@ -61,7 +61,7 @@ extension StoreTransaction {
         // A move announces itself with a step without positions, so that step is recorded too.
         guard count > 0 || step.positions.isEmpty && intent.action == .move else { return 0 }
         core.retainedChanges.add(Removal(intent, at: now, nextEvent: core.nextEvent, entries: count))
-        core.retainedChangesAreDirty = true
+        core.running.retainedChangesAreDirty = true
         markDirty(queue)
         // A move also drops the writes that its target has replaced.
         if marksSource, count > 0, intent.action == .move || !intent.target.isEmpty {
@@ -106,7 +106,7 @@ extension StoreTransaction {
             )
             if row.features & ~core.superblock.incompatibleFeatures != 0 {
                 core.superblock.incompatibleFeatures |= row.features
-                core.superblockChanged = true
+                core.running.superblockChanged = true
             }
         }
         if action == .park {

@@ -27,7 +27,7 @@ extension StoreTransaction {
         }
         if let receipt = requeue.receipt {
             core.retainedChanges.add(receipt)
-            core.retainedChangesAreDirty = true
+            core.running.retainedChangesAreDirty = true
             forceCommit()
         }
         return results
@@ -86,7 +86,7 @@ extension StoreTransaction {
             rows.append(RequeueRow(queue: queue, run))
         }
         for row in rows { try put(row.encoded(), key: row.key, in: .superblock) }
-        core.requeuesChanged = true
+        core.running.requeuesChanged = true
     }
 
     /// Invalidates the evidence of order that conflicts with a write that has just been moved here from `source`.
@@ -164,7 +164,7 @@ extension StoreTransaction {
         try migrateRequeueRows()
         try deleteRequeues(withPrefix: RequeueRow.prefix(queue: queue))
         // The queue's retries are a part of the trace.
-        if case .valid(trace: _?) = core.requeues { core.requeuesChanged = true }
+        if case .valid(trace: _?) = core.requeues { core.running.requeuesChanged = true }
     }
 
     private mutating func deleteRequeues(withPrefix prefix: [UInt8]) throws(HoldfastError) {
@@ -195,7 +195,7 @@ extension StoreTransaction {
     private mutating func storeRequeueTrace() throws(HoldfastError) {
         guard case .valid(let stored) = core.requeues else { preconditionFailure("the rows were not rewritten") }
         let trace = core.retainedChanges.requeueTrace(core.queues.values.map(\.row))
-        guard trace != stored, trace != 0 || stored != nil || core.requeuesChanged else { return }
+        guard trace != stored, trace != 0 || stored != nil || core.running.requeuesChanged else { return }
         if stored == nil { try put(RequeueLog.invalidSingleRow, key: RequeueLog.singleRowKey, in: .superblock) }
         try put([UInt8](bigEndian: trace), key: RequeueLog.traceKey, in: .superblock)
         core.requeues = .valid(trace: trace)
@@ -204,9 +204,10 @@ extension StoreTransaction {
     /// Brings the rows and their trace up to date, at the end of a transaction that has changed something.
     mutating func finishRequeues() throws(HoldfastError) {
         try migrateRequeueRows()
-        if core.retainedChangesAreDirty || core.requeuesChanged { try storeRequeueTrace() }
+        if core.running.retainedChangesAreDirty || core.running.requeuesChanged { try storeRequeueTrace() }
         guard case .valid(trace: _?) = core.requeues else { return }
-        for queue in core.touchedQueues where !queue.isRemoved && queue.row.headPosition > queue.requeues.dueAfter {
+        for queue in core.running.touchedQueues
+        where !queue.isRemoved && queue.row.headPosition > queue.requeues.dueAfter {
             try trimRequeues(of: queue)
         }
     }

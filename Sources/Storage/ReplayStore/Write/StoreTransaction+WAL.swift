@@ -46,7 +46,7 @@ extension StoreTransaction {
     /// Stores the state of the write-ahead log; from then on, the store refuses all other appends.
     package mutating func store(_ wal: WALState) throws(HoldfastError) {
         try put(wal.encoded(), key: WALState.key, in: .controller)
-        if !core.superblock.hasWAL { (core.superblock.hasWAL, core.superblockChanged) = (true, true) }
+        if !core.superblock.hasWAL { (core.superblock.hasWAL, core.running.superblockChanged) = (true, true) }
     }
 
     package func comparisonReport() throws(HoldfastError) -> ComparisonReport { try core.superblock.comparisonReport() }
@@ -61,7 +61,7 @@ extension StoreTransaction {
     package mutating func removeWAL() throws(HoldfastError) {
         try delete(WALState.key, in: .controller)
         if core.superblock.comparison.take() != nil { try delete(ComparisonReport.key, in: .superblock) }
-        (core.superblock.hasWAL, core.superblockChanged) = (false, true)
+        (core.superblock.hasWAL, core.running.superblockChanged) = (false, true)
         // Wake the replays, which are probing the databases.
         for region in regions { markDirty(try queue(region)) }
     }

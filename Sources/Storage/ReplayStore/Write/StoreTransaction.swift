@@ -10,8 +10,8 @@ package import ReplayFormat
 /// commits.
 ///
 /// Several callers share one transaction, so there are two kinds of error. A method that rejects a call must do so
-/// before it changes anything, and the transaction continues for the others. A storage failure sets `core.failure`,
-/// which aborts the whole transaction.
+/// before it changes anything, and the transaction continues for the others. A storage failure is passed to
+/// `abort(with:)`, which aborts the whole transaction.
 package struct StoreTransaction: RowReader, ~Copyable {
     package let core: StoreCore
     package var storeID: StoreID { core.superblock.store }
@@ -28,7 +28,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
 
     /// Marks the transaction as failed with `error`, unless it has already failed, and returns `error`.
     func abort(with error: HoldfastError) -> HoldfastError {
-        core.failure = core.failure ?? error
+        core.running.failure = core.running.failure ?? error
         return error
     }
 
@@ -174,7 +174,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
         guard error.code == .damaged else { return error }
         var error = error
         error.message = "The block at position \(position) of '\(table.name)' cannot be removed. " + error.message
-        core.failure = error
+        core.running.failure = error
         return error
     }
 
@@ -192,7 +192,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
                     "The block with the key \(position) in '\(table.name)' cannot be removed, because several keys are "
                     + "damaged. Nothing was changed. Keep a copy of the store, and run 'holdfast recover STORE --to NEW'."
             )
-            core.needsCheckpoint = true
+            core.running.needsCheckpoint = true
             throw abort(with: error)
         }
         do throws(LMDBError) {
@@ -218,19 +218,19 @@ package struct StoreTransaction: RowReader, ~Copyable {
     // MARK: State
 
     /// How many changes the transaction holds.
-    package var changeCount: Int { core.changeCount }
+    package var changeCount: Int { core.running.changeCount }
 
     /// Whether the transaction will be aborted.
-    package var hasFailed: Bool { core.failure != nil }
+    package var hasFailed: Bool { core.running.failure != nil }
 
     /// Forces a commit even without changes.
     package mutating func forceCommit() {
-        core.changeCount += 1
-        core.forcesCommit = true
+        core.running.changeCount += 1
+        core.running.forcesCommit = true
     }
 
     /// Whether the transaction commits even without changes.
-    package var forcesCommit: Bool { core.forcesCommit }
+    package var forcesCommit: Bool { core.running.forcesCommit }
 
     /// Whether the previous process closed the store cleanly, as opposed to crashing.
     package var wasClosed: Bool { core.wasClosed }
@@ -241,24 +241,24 @@ package struct StoreTransaction: RowReader, ~Copyable {
     mutating func prepareCommit() throws(HoldfastError) {
         if let failover = core.failover { try failover.store(&self) }
         try flushAllSingleWrites()
-        for queue in core.touchedQueues where queue.isDirty && !queue.isRemoved {
+        for queue in core.running.touchedQueues where queue.isDirty && !queue.isRemoved {
             try put(queue.row.encoded(), key: queue.key, in: .regions)
             if queue.hasNewDepartures { try storeDepartures(of: queue) }
         }
         FaultPoint.reach(.regionRows)
         try storeDeduplicationRows()
         FaultPoint.reach(.seenRows)
-        if core.superblockChanged {
+        if core.running.superblockChanged {
             for (name, fields) in core.superblock.encoded() {
                 try put(fields, key: Key.text(name.rawValue), in: .superblock)
             }
             FaultPoint.reach(.superblock)
         }
-        if core.retainedChangesAreDirty {
+        if core.running.retainedChangesAreDirty {
             for (key, fields) in core.retainedChanges.historyRows { try put(fields, key: key, in: .superblock) }
         }
         try finishRequeues()
-        if core.eventsChanged {
+        if core.running.eventsChanged {
             let key = Key.controller(ControllerRows.Name.events.rawValue)
             try put(ControllerRows.number(core.nextEvent), key: key, in: .controller)
         }
