@@ -30,7 +30,7 @@ import Testing
             key: Array("k".utf8),
             value: [UInt8](repeating: 1, count: bytes)
         )
-        _ = try await store.append([write], to: ["eu"], ifEpoch: nil, at: Timestamp(milliseconds: 0))
+        _ = try await store.append(.known([write]), to: ["eu"], ifEpoch: nil, at: Timestamp(milliseconds: 0))
         await store.close()
         let (dump, new) = (made.directory.appending("dump"), made.directory.appending("new"))
         let script = #""$0" dump "$1" --values \#(form) > "$2" && "$0" load "$3" "$2" && "$0" diff "$1" "$3""#

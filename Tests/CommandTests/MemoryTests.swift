@@ -47,7 +47,7 @@ import Testing
         let store = try await open(made.path)
         for sequence in 1...220 as ClosedRange<UInt64> {
             let write = write(sequence, 1 << 20)
-            _ = try await store.append([write], to: [region], ifEpoch: nil, at: Timestamp(milliseconds: 0))
+            _ = try await store.append(.known([write]), to: [region], ifEpoch: nil, at: Timestamp(milliseconds: 0))
         }
         await store.close()
         let copy = made.directory.appending("copy")
@@ -78,7 +78,7 @@ import Testing
             let store = try await open(made.path)
             for start in (0..<count).map({ $0 * 50_000 }) {
                 let writes = (start..<(start + 50_000)).map { write($0, 0) }
-                _ = try await store.append(writes, to: [region], ifEpoch: nil, at: Timestamp(milliseconds: 0))
+                _ = try await store.append(.known(writes), to: [region], ifEpoch: nil, at: Timestamp(milliseconds: 0))
             }
             await store.close()
             peaks.append(try peakKibibytes(["check", made.path, "--level", "full"]))
@@ -102,7 +102,7 @@ import Testing
         let store = try await open(made.path)
         for start in 0..<UInt64(mebibytes) {
             let writes = (1...16).map { write(16 * start + $0, 64 << 10) }
-            _ = try await store.append(writes, to: [region], ifEpoch: nil, at: Timestamp(milliseconds: 0))
+            _ = try await store.append(.known(writes), to: [region], ifEpoch: nil, at: Timestamp(milliseconds: 0))
         }
         await store.close()
         try #require(try made.run("park", "--region", "eu", "--key", "k", "--yes").status == 0)
@@ -132,7 +132,7 @@ import Testing
         let store = try await open(made.path)
         for sequence in 1...UInt64(64) {
             let noise = Noise.write(sequence, 1 << 20)
-            _ = try await store.append([noise], to: [region], ifEpoch: nil, at: Timestamp(milliseconds: 0))
+            _ = try await store.append(.known([noise]), to: [region], ifEpoch: nil, at: Timestamp(milliseconds: 0))
         }
         await store.close()
         let baseline = try peakKibibytes(["check", made.path, "--level", "full"])

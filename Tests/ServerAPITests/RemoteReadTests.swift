@@ -28,7 +28,7 @@ import Testing
         var (random, cache, omitted) = (SplitMix64(seed: 7), RowCache(), 0)
         for round in 0..<40 as Range<UInt64> {
             let writes = (3 * round + 1...3 * round + 3).map { Noise.write($0, 5000) }
-            _ = try await target.append(writes, new: [], to: ["eu"], ifEpoch: nil, waitMilliseconds: 0, as: nil)
+            _ = try await target.append(.known(writes), to: ["eu"], ifEpoch: nil, waitMilliseconds: 0, as: nil)
             let position = UInt64.random(in: 1...3 * round + 3, using: &random)
             try await node.must("POST", "/remove?region=eu&position=\(position)")
             let ranges = [true, true, false].map { hasValues in
@@ -58,8 +58,7 @@ import Testing
         let target = try node.target
         for sequence in 1...60 as ClosedRange<UInt64> {
             _ = try await target.append(
-                [Noise.write(sequence, 50_000)],
-                new: [],
+                .known([Noise.write(sequence, 50_000)]),
                 to: ["eu"],
                 ifEpoch: nil,
                 waitMilliseconds: 0,

@@ -26,7 +26,7 @@ extension ControlTarget {
     {
         let (version, context) = (commandVersion, FailoverCommand.Context(ifEpoch: ifEpoch))
         guard version >= (requeue.receipt == nil ? FailoverCommand.requeueVersion : FailoverCommand.receiptVersion)
-        else { return try await append(writes, new: [], to: regions, ifEpoch: ifEpoch, waitMilliseconds: 0, as: nil) }
+        else { return try await append(.known(writes), to: regions, ifEpoch: ifEpoch, waitMilliseconds: 0, as: nil) }
         let requeue = version < FailoverCommand.provenanceTimeVersion ? requeue.withoutTimes : requeue
         let outcome = try await perform(appending: writes, to: regions) { frames in
             guard version < FailoverCommand.requeueVersion, let receipt = requeue.receipt else {
@@ -47,7 +47,7 @@ extension ControlTarget {
             guard case .appended(let appended) = outcome else { throw FailoverOutcome.wrong }
             receipts = appended
         } else {
-            receipts = try await append(writes, new: [], to: regions, ifEpoch: nil, waitMilliseconds: 0, as: nil)
+            receipts = try await append(.known(writes), to: regions, ifEpoch: nil, waitMilliseconds: 0, as: nil)
         }
         guard let primary = machine?.actingPrimary, let late = receipts.lateWrites(writes, primary: primary) else {
             return

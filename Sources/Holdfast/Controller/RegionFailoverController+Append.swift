@@ -98,8 +98,7 @@ extension RegionFailoverController {
         waitMilliseconds: Int64 = 0
     ) async throws(HoldfastError) -> AppendReceipt {
         var receipts = try await append(
-            [],
-            new: writes,
+            .new(writes),
             to: [region],
             ifEpoch: ifEpoch,
             waitMilliseconds: waitMilliseconds
@@ -121,7 +120,7 @@ extension RegionFailoverController {
         ifEpoch: UInt64? = nil,
         waitMilliseconds: Int64 = 0
     ) async throws(HoldfastError) -> [AppendReceipt] {
-        try await append([], new: writes, to: regions, ifEpoch: ifEpoch, waitMilliseconds: waitMilliseconds)
+        try await append(.new(writes), to: regions, ifEpoch: ifEpoch, waitMilliseconds: waitMilliseconds)
     }
 }
 
@@ -158,8 +157,7 @@ extension RegionFailoverController {
         waitMilliseconds: Int64 = 0
     ) async throws(HoldfastError) -> AppendReceipt {
         var receipts = try await append(
-            writes,
-            new: [],
+            .known(writes),
             to: [region],
             ifEpoch: ifEpoch,
             waitMilliseconds: waitMilliseconds
@@ -187,13 +185,12 @@ extension RegionFailoverController {
         ifEpoch: UInt64? = nil,
         waitMilliseconds: Int64 = 0
     ) async throws(HoldfastError) -> [AppendReceipt] {
-        try await append(writes, new: [], to: regions, ifEpoch: ifEpoch, waitMilliseconds: waitMilliseconds)
+        try await append(.known(writes), to: regions, ifEpoch: ifEpoch, waitMilliseconds: waitMilliseconds)
     }
 
-    /// Appends either `writes`, which have identities, or `new` writes, to which the store assigns identities.
+    /// The path that every append takes; `requeue` is set for writes that have been in a queue before.
     @inline(__always) func append(
-        _ writes: [OutstandingWrite],
-        new: [NewWrite],
+        _ writes: AppendWrites,
         to regions: [RegionID],
         ifEpoch: UInt64?,
         waitMilliseconds: Int64,
@@ -202,20 +199,12 @@ extension RegionFailoverController {
         try AppendCall.checkRegions(regions)
         if leases.handovers.load(ordering: .relaxed) > 0 { await LocalQueues(self).waitOutHandover(to: regions) }
         guard waitMilliseconds > 0 else {
-            return try await store.append(
-                writes,
-                new: new,
-                to: regions,
-                ifEpoch: ifEpoch,
-                at: clock.now,
-                requeue: requeue
-            )
+            return try await store.append(writes, to: regions, ifEpoch: ifEpoch, at: clock.now, requeue: requeue)
         }
         let (store, clock) = (store, clock)
         let attempt = { @Sendable (turn: AppendRound.Turn?) async throws(HoldfastError) -> [AppendReceipt] in
             try await store.append(
                 writes,
-                new: new,
                 to: regions,
                 ifEpoch: ifEpoch,
                 at: clock.now,
@@ -224,11 +213,6 @@ extension RegionFailoverController {
                 requeue: requeue
             )
         }
-        return try await backpressure.append(
-            to: regions,
-            bytes: writes.reduce(0) { $0 + $1.rawBytes } + new.reduce(0) { $0 + $1.rawBytes },
-            within: waitMilliseconds,
-            attempt
-        )
+        return try await backpressure.append(to: regions, bytes: writes.rawBytes, within: waitMilliseconds, attempt)
     }
 }

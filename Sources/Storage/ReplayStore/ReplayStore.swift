@@ -308,14 +308,13 @@ package final class ReplayStore: Sendable {
 
     /// Atomically queues `writes` for all of `regions`.
     ///
-    /// Pass `new` in place of `writes` to have the store assign the identities. Set `waits` if the caller retries when
-    /// the queue is full, so that this attempt is not counted as a rejection. `turn` is the call's place among those
-    /// that wait for capacity. `requeue` is set for writes that have been in a queue before.
+    /// Set `waits` if the caller retries when the queue is full, so that this attempt is not counted as a rejection.
+    /// `turn` is the call's place among those that wait for capacity. `requeue` is set for writes that have been in a
+    /// queue before.
     ///
     /// - Returns: A receipt for each region, in the order given, once the writes are durable.
     package func append(
-        _ writes: [OutstandingWrite],
-        new: [NewWrite] = [],
+        _ writes: AppendWrites,
         to regions: [RegionID],
         ifEpoch: UInt64?,
         at now: Timestamp,
@@ -326,7 +325,6 @@ package final class ReplayStore: Sendable {
         try checkProcess()
         let call = try AppendCall(
             writes,
-            new: new,
             to: regions,
             ifEpoch: ifEpoch,
             enqueuedAt: now,

@@ -155,7 +155,7 @@ import Testing
         }
         for sequence in stride(from: 1 as UInt64, through: 7, by: 2) {
             let pair = [noise(sequence, 450), noise(sequence + 1, 450)]
-            _ = try await store.append(pair, to: [region], ifEpoch: nil, at: Timestamp(milliseconds: 0))
+            _ = try await store.append(.known(pair), to: [region], ifEpoch: nil, at: Timestamp(milliseconds: 0))
         }
         try await store.transact { (transaction) throws(HoldfastError) in
             try transaction.setTotalLimits(TotalLimits(bytesMax: 6000))
@@ -174,7 +174,7 @@ import Testing
         }
         let region = region
         let appends = singles.map { write in
-            Task { try await store.append([write], to: [region], ifEpoch: nil, at: Timestamp(milliseconds: 0)) }
+            Task { try await store.append(.known([write]), to: [region], ifEpoch: nil, at: Timestamp(milliseconds: 0)) }
         }
         // Both appends wait for the writer thread, which is blocked until the signal.
         try await Task.sleep(for: .milliseconds(200))

@@ -107,7 +107,13 @@ import Testing
         let receipts = try await controller.backpressure.append(to: [eu], bytes: 2, within: 1000) {
             (turn) throws(HoldfastError) in
             if let refusal = refusals.withLock({ $0.popLast() }) { throw refusal }
-            return try await controller.store.append([write(1)], to: [eu], ifEpoch: nil, at: controller.now, turn: turn)
+            return try await controller.store.append(
+                .known([write(1)]),
+                to: [eu],
+                ifEpoch: nil,
+                at: controller.now,
+                turn: turn
+            )
         }
         #expect(receipts.map(\.accepted) == [1])
         await controller.close()

@@ -24,9 +24,9 @@ import Testing
         let directory = try TemporaryDirectory()
         let store = try await bareStore(directory.appending("store"))
         let (region, start) = (region, start)
-        _ = try await store.append((1...5).map { write($0) }, to: [region], ifEpoch: nil, at: start)
+        _ = try await store.append(.known((1...5).map { write($0) }), to: [region], ifEpoch: nil, at: start)
         let later = Timestamp(milliseconds: 10_000)
-        _ = try await store.append((6...9).map { write($0) }, to: [region], ifEpoch: nil, at: later)
+        _ = try await store.append(.known((6...9).map { write($0) }), to: [region], ifEpoch: nil, at: later)
         let row = try await store.transact { (transaction) throws(HoldfastError) in
             let queue = try transaction.queue(region).row.number
             try transaction.setAttempts(3, at: 1, of: region, queue: queue)
@@ -53,7 +53,7 @@ import Testing
             return try transaction.queue(region).row
         }
         if leaving == .dropped {
-            _ = try await store.append([write(10), write(11)], to: [region], ifEpoch: nil, at: later)
+            _ = try await store.append(.known([write(10), write(11)]), to: [region], ifEpoch: nil, at: later)
             let dropped = try #require(try await store.statistics().first { $0.region == region })
             #expect((dropped.headPosition, dropped.attempts) == (4, 0))
         } else {
@@ -109,7 +109,7 @@ import Testing
         let path = directory.appending("store")
         let store = try await bareStore(path)
         let (region, start) = (region, start)
-        _ = try await store.append((1...9).map { write($0, "k", "vv") }, to: [region], ifEpoch: nil, at: start)
+        _ = try await store.append(.known((1...9).map { write($0, "k", "vv") }), to: [region], ifEpoch: nil, at: start)
         try await store.transact { (transaction) throws(HoldfastError) in
             let queue = try transaction.queue(region).row.number
             func park(_ positions: ClosedRange<UInt64>) throws(HoldfastError) {

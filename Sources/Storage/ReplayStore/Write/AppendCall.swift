@@ -10,28 +10,30 @@ internal import Synchronization
 /// This is a class because the caller's task and the writer thread share it, and copying it would cost more than the
 /// rest of the work.
 package final class AppendCall: Sendable {
+    /// The writes, in the form in which the transaction needs them.
+    enum Content {
+        /// Writes without an identity, which the transaction numbers and then encodes; there is at least one.
+        case new([NewWrite])
+        /// One write for one region, which the transaction encodes in a frame that it shares with other callers.
+        ///
+        /// This is the caller's array, because retaining it is cheaper than copying the write.
+        case single([OutstandingWrite])
+        /// Writes that are encoded as frames, each of which becomes one block of a queue.
+        case frames([PreparedFrame])
+    }
+
     let regions: [RegionID]
     let ifEpoch: UInt64?
     let enqueuedAt: Timestamp
+    let content: Content
     let writes: CheckedWrites
-    /// The writes of this append if the store has yet to assign their identities; otherwise empty.
-    let new: [NewWrite]
-    /// The writes encoded as frames, each of which becomes one block of a queue.
-    ///
-    /// Empty if the writes have no identities yet, or if the append has one write for one region. The transaction
-    /// encodes such single writes from several callers into one shared frame.
-    let frames: [PreparedFrame]
-    /// The write of a call with one write for one region; empty for every other call.
-    ///
-    /// This is the caller's array, because retaining it is cheaper than copying the write.
-    let single: [OutstandingWrite]
     /// Whether the caller retries when the queue is full, in which case the attempt is not counted as a rejection.
     let waitsForCapacity: Bool
     /// The append's place among those that wait for queue capacity; nil if it is not in a wait list.
     let turn: AppendRound.Turn?
     /// What to record about the writes if they have been in a queue before; otherwise nil.
     let requeue: Requeue?
-    /// Whether the append has one new write for one region, and is not in a wait list.
+    /// Whether the append has one write for one region, and is neither requeued nor in a wait list.
     let isSingle: Bool
     /// An upper bound on the bytes that the call occupies in one queue on disk.
     let storedBytesMax: Int
@@ -43,18 +45,21 @@ package final class AppendCall: Sendable {
     package static let inlineBytesMax = 128 << 10
 
     /// The writes grouped into runs of consecutive sequence numbers; empty for writes without an identity.
-    var runs: [CheckedWrites.Run] { single.isEmpty ? writes.runs : [CheckedWrites.Run(single[0])] }
+    var runs: [CheckedWrites.Run] {
+        if case .single(let single) = content { [CheckedWrites.Run(single[0])] } else { writes.runs }
+    }
+
+    /// The frames that have been encoded for this append alone.
+    var frames: [PreparedFrame] {
+        if case .frames(let frames) = content { frames } else { [] }
+    }
 
     /// The uncompressed size of the writes in bytes, multiplied by the number of regions.
     var bytes: Int { writes.rawBytes * regions.count }
 
-    /// Validates the sizes and identities of the writes, and encodes the writes as frames.
-    ///
-    /// Pass writes without an identity in `new`, and leave `writes` empty. The transaction then assigns their
-    /// identities and builds their frames.
+    /// Validates the sizes and identities of the writes, and encodes those that need no transaction for that.
     package init(
-        _ writes: [OutstandingWrite],
-        new: [NewWrite] = [],
+        _ given: AppendWrites,
         to regions: [RegionID],
         ifEpoch: UInt64?,
         enqueuedAt: Timestamp,
@@ -64,45 +69,34 @@ package final class AppendCall: Sendable {
         turn: AppendRound.Turn? = nil,
         requeue: Requeue? = nil
     ) throws(HoldfastError) {
-        precondition(writes.isEmpty || new.isEmpty, "a call has writes with identities, or without, but not both")
-        self.new = new
+        switch given {
+        case .new(let new):
+            writes = try CheckedWrites(new: new, to: regions)
+            content = new.isEmpty ? .frames([]) : .new(new)
+        case .known(let known) where known.count == 1 && regions.count == 1:
+            writes = CheckedWrites(singleOf: try CheckedWrites.checkSizes(known, to: regions))
+            content = .single(known)
+        case .known(let known):
+            let rawBytes = try CheckedWrites.checkSizes(known, to: regions)
+            let frames = PreparedFrame.frames(
+                of: known,
+                rawBytes: rawBytes,
+                enqueuedAt: enqueuedAt,
+                codec: codec,
+                level: level
+            )
+            writes = try CheckedWrites(known, rawBytes: rawBytes, in: frames)
+            content = .frames(frames)
+        }
+        self.regions = regions
+        self.ifEpoch = ifEpoch
+        self.enqueuedAt = enqueuedAt
+        self.turn = turn
         self.requeue = requeue
-        (self.regions, self.ifEpoch, self.enqueuedAt) = (regions, ifEpoch, enqueuedAt)
-        (self.waitsForCapacity, self.turn, duplicateRule) = (waits, turn, .comparedIfHeld)
-        let hasOneWrite = writes.count + new.count == 1 && regions.count == 1
-        isSingle = hasOneWrite && turn == nil && requeue == nil
-        if new.isEmpty {
-            let rawBytes = try CheckedWrites.checkSizes(writes, to: regions)
-            if hasOneWrite {
-                (single, frames) = (writes, [])
-                self.writes = CheckedWrites(singleOf: rawBytes)
-            } else {
-                single = []
-                frames = PreparedFrame.frames(
-                    of: writes,
-                    rawBytes: rawBytes,
-                    enqueuedAt: enqueuedAt,
-                    codec: codec,
-                    level: level
-                )
-                self.writes = try CheckedWrites(writes, rawBytes: rawBytes, in: frames)
-            }
-        } else {
-            (single, frames) = ([], [])
-            self.writes = try CheckedWrites(new: new, to: regions)
-        }
-        if hasOneWrite {
-            // The write shares a frame with those of other calls.
-            storedBytesMax =
-                PreparedFrame.blockOverhead(FrameContent.entriesMax)
-                + PreparedFrame.contentBytesMax(self.writes.rawBytes)
-        } else if new.isEmpty {
-            storedBytesMax = Self.storedBytesMax(frames)
-        } else {
-            let overhead = PreparedFrame.blockOverhead(FrameContent.entriesMax)
-            let framesMax = Self.framesMax(new, self.writes.rawBytes)
-            storedBytesMax = new.reduce(framesMax * overhead) { $0 + PreparedFrame.contentBytesMax($1.rawBytes) }
-        }
+        waitsForCapacity = waits
+        duplicateRule = .comparedIfHeld
+        isSingle = writes.count == 1 && regions.count == 1 && turn == nil && requeue == nil
+        storedBytesMax = content.storedBytesMax(rawBytes: writes.rawBytes)
     }
 
     /// Creates an append from the encoded frames of a replicated log command, and validates the writes in them.
@@ -136,11 +130,16 @@ package final class AppendCall: Sendable {
             prepared.append(PreparedFrame(frame, of: entries))
         }
         writes = try CheckedWrites(prepared, to: regions)
-        (self.regions, self.ifEpoch, self.enqueuedAt) = (regions, ifEpoch, enqueuedAt)
-        (self.frames, new, single, waitsForCapacity, turn) = (prepared, [], [], false, nil)
-        (isSingle, storedBytesMax) = (false, Self.storedBytesMax(prepared))
+        content = .frames(prepared)
+        self.regions = regions
+        self.ifEpoch = ifEpoch
+        self.enqueuedAt = enqueuedAt
         self.duplicateRule = duplicateRule
+        turn = nil
         requeue = nil
+        waitsForCapacity = false
+        isSingle = false
+        storedBytesMax = content.storedBytesMax(rawBytes: writes.rawBytes)
     }
 
     /// Refuses a call that names no region, or one of them twice.
@@ -159,14 +158,9 @@ package final class AppendCall: Sendable {
     /// The uncompressed size in bytes of the writes, excluding those whose indices are in `duplicates`.
     func rawBytes(without duplicates: [Int]) -> Int {
         if duplicates.isEmpty { return writes.rawBytes }
-        if !single.isEmpty { return 0 }
+        guard case .frames(let frames) = content else { return 0 }
         let sizes = frames.flatMap { frame in (0..<frame.count).map { frame.entries.rawBytes($0) } }
         return duplicates.reduce(writes.rawBytes) { $0 - sizes[$1] }
-    }
-
-    private static func storedBytesMax(_ frames: [PreparedFrame]) -> Int {
-        // Loop by index, since an iterator would copy each frame.
-        frames.indices.reduce(0) { $0 + frames[$1].storedBytesMax }
     }
 
     /// An upper bound on the bytes that this append can add to the data file.
@@ -174,14 +168,35 @@ package final class AppendCall: Sendable {
     /// It excludes the copy-on-write copies of the B-tree pages that lead to the new blocks.
     func diskBytesMax(pageSize: Int) -> Int {
         let rawBytes = writes.rawBytes
-        if frames.isEmpty, new.count <= 1 { return (512 + rawBytes / 64) * regions.count + rawBytes }
-        let blocks = storedBytesMax + 2 * pageSize * (new.isEmpty ? frames.count : Self.framesMax(new, rawBytes))
-        return (blocks + rawBytes / 64) * regions.count
+        let frameCount: Int
+        switch content {
+        case .frames(let frames) where !frames.isEmpty: frameCount = frames.count
+        case .new(let new) where new.count > 1: frameCount = Content.framesMax(new, rawBytes)
+        // At most one write, which needs no pages of its own.
+        default: return (512 + rawBytes / 64) * regions.count + rawBytes
+        }
+        return (storedBytesMax + 2 * pageSize * frameCount + rawBytes / 64) * regions.count
+    }
+}
+
+extension AppendCall.Content {
+    /// An upper bound on the bytes that these writes, which have `rawBytes` bytes, occupy in one queue on disk.
+    fileprivate func storedBytesMax(rawBytes: Int) -> Int {
+        let overhead = PreparedFrame.blockOverhead(FrameContent.entriesMax)
+        switch self {
+        case .single: return overhead + PreparedFrame.contentBytesMax(rawBytes)
+        case .new(let new):
+            let overheads = Self.framesMax(new, rawBytes) * overhead
+            return new.reduce(overheads) { $0 + PreparedFrame.contentBytesMax($1.rawBytes) }
+        case .frames(let frames):
+            // Loop by index, since an iterator would copy each frame.
+            return frames.indices.reduce(0) { $0 + frames[$1].storedBytesMax }
+        }
     }
 
     /// An upper bound on the number of frames that ``PreparedFrame/frames(of:rawBytes:enqueuedAt:codec:level:)`` builds
     /// from unnumbered writes.
-    private static func framesMax(_ new: [NewWrite], _ rawBytes: Int) -> Int {
+    fileprivate static func framesMax(_ new: [NewWrite], _ rawBytes: Int) -> Int {
         // A frame ends only when the next write does not fit, so any two successive frames exceed one frame's capacity.
         let bytes = rawBytes + 16 * new.count
         return min(new.count, 1 + new.count / FrameContent.entriesMax + 2 * bytes / FrameContent.bytesTarget)

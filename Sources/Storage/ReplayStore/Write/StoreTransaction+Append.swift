@@ -98,8 +98,12 @@ extension StoreTransaction {
             guard call.isSingle, call.regions[0] == queue.region, call.ifEpoch == nil || call.ifEpoch == core.epoch,
                 singles.hasRoom(for: call.writes.rawBytes)
             else { break }
-            let numbered =
-                call.new.isEmpty ? call.single : try? assignIdentities(to: call.new, in: [queue], at: call.enqueuedAt)
+            let numbered: [OutstandingWrite]? =
+                switch call.content {
+                case .single(let single): single
+                case .new(let new): try? assignIdentities(to: new, in: [queue], at: call.enqueuedAt)
+                case .frames: nil
+                }
             guard let write = numbered?[0], let seen = queue.seen(of: write.origin),
                 seen.ranges.accept(incarnation: write.incarnation, sequence: write.sequence)
             else { break }
@@ -131,7 +135,7 @@ extension StoreTransaction {
             error.count = core.epoch
             throw error
         }
-        let call = call.new.isEmpty ? call : try assignIdentities(to: call)
+        let call = try withIdentities(call)
         var admissions = try call.regions.map { region throws(HoldfastError) in
             try admit(call, to: try queue(region))
         }
@@ -189,7 +193,7 @@ extension StoreTransaction {
     /// encoded yet, so its worst-case size is used.
     private func bytesMax(_ call: AppendCall, without duplicates: [Int]) -> UInt64 {
         if core.isReplicated { return UInt64(call.rawBytes(without: duplicates)) }
-        if !call.single.isEmpty {
+        if case .single = call.content {
             return UInt64(PreparedFrame.blockOverhead(1) + PreparedFrame.contentBytesMax(call.writes.rawBytes))
         }
         // A frame of nothing but duplicates is not stored.
@@ -262,8 +266,8 @@ extension StoreTransaction {
         let first = queue.row.nextPosition + UInt64(queue.singles.count)
         recordIdentities(of: call, admission)
         if admission.accepted > 0 {
-            if let single = call.single.first {
-                try bufferSingleWrite(single, enqueuedAt: call.enqueuedAt, in: queue)
+            if case .single(let single) = call.content {
+                try bufferSingleWrite(single[0], enqueuedAt: call.enqueuedAt, in: queue)
             } else {
                 try flushSingleWrites(of: queue)
                 try storeFrames(call, admission)

@@ -9,12 +9,13 @@ internal import ReplayFormat
 // table `seen`, so no separate counter is stored.
 
 extension StoreTransaction {
-    /// Returns a copy of the append in which the store has assigned an identity to each write.
-    mutating func assignIdentities(to call: AppendCall) throws(HoldfastError) -> AppendCall {
+    /// Returns the append itself if its writes have identities, and otherwise a copy with newly assigned ones.
+    mutating func withIdentities(_ call: AppendCall) throws(HoldfastError) -> AppendCall {
+        guard case .new(let new) = call.content else { return call }
         var queues: [QueueState] = []
         for region in call.regions { queues.append(try queue(region)) }
         return try AppendCall(
-            try assignIdentities(to: call.new, in: queues, at: call.enqueuedAt),
+            .known(try assignIdentities(to: new, in: queues, at: call.enqueuedAt)),
             to: call.regions,
             ifEpoch: call.ifEpoch,
             enqueuedAt: call.enqueuedAt,

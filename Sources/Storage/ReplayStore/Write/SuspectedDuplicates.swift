@@ -110,7 +110,7 @@ struct SuspectedDuplicates {
 
     /// Returns the append's write at `index`, decoding it from its frame if necessary.
     private func write(at index: Int) -> OutstandingWrite {
-        if let single = call.single.first { return single }
+        if case .single(let single) = call.content { return single[0] }
         let frame = frameStarts.partitionPoint { $0 > index } - 1
         return call.frames[frame].entries.write(index - frameStarts[frame])
     }
