@@ -188,10 +188,10 @@ final class WALWriter: RegionWorker {
     }
 
     private func apply(_ batch: [WALRequest], in transaction: inout WALTransaction) async throws
-        -> (applied: [AppliedEntry], results: Results)
+        -> (applied: [AppliedRequest], results: Results)
     {
         let known = try await connection.confirmations(of: batch.map(\.id), at: transaction.cursor.position.index)
-        var (applied, results): ([AppliedEntry], Results) = ([], [:])
+        var (applied, results): ([AppliedRequest], Results) = ([], [:])
         for request in batch {
             // Use the ID's bytes as the key: `String` treats two Unicode encodings of an accented letter as equal, but
             // the databases compare bytes.

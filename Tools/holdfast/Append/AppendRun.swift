@@ -39,9 +39,13 @@ final class AppendRun {
             }
         }
         store = AppendStore(command.argument.path, interruption)
-        let call = AppendCall(regions: command.regions, ifEpoch: command.epoch.ifEpoch, printsAcks: command.printAcks)
+        let appender = BatchAppender(
+            regions: command.regions,
+            ifEpoch: command.epoch.ifEpoch,
+            printsAcks: command.printAcks
+        )
         order = command.asNew && !command.force ? AppendOrder(command.regions) : nil
-        commits = AppendCommits(call: call, store: store, running: running, order: order) { [unqueued] in
+        commits = AppendCommits(appender: appender, store: store, running: running, order: order) { [unqueued] in
             unqueued.add($0)
         }
     }

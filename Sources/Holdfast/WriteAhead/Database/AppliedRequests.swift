@@ -2,7 +2,7 @@ private import HoldfastBytes
 internal import ReplayFormat
 
 /// A log entry that the application's function has applied, and the result that it returned.
-struct AppliedEntry: Sendable {
+struct AppliedRequest: Sendable {
     let entry: WALEntry
     let result: [UInt8]?
 
@@ -22,7 +22,7 @@ extension WALTransaction {
     private static let statementBytes = 256 << 10
 
     /// Records the request IDs and the results of applied entries.
-    func record(_ applied: [AppliedEntry]) async throws {
+    func record(_ applied: [AppliedRequest]) async throws {
         let now = connection.time.wallMilliseconds
         // A batch has an ID twice if it expired in the primary in between. The later request counts.
         let latest = Dictionary(applied.map { ($0.id, $0.result) }) { $1 }

@@ -97,7 +97,7 @@ extension WALConnection {
             (transaction.cursor.deployment, transaction.cursor.log) = (deployment, delivery.log)
         }
         let (missing, matchesLog) = delivery.compare(with: transaction.cursor)
-        var applied: [AppliedEntry] = []
+        var applied: [AppliedRequest] = []
         for entry in missing {
             current = entry
             switch try await transaction.apply(entry, isNew: false) {

@@ -9,7 +9,7 @@ internal import ReplayStore
 struct WALTransaction {
     /// What became of a write whose transaction is still open; unless it was applied, its changes were undone.
     enum Outcome {
-        case applied(AppliedEntry)
+        case applied(AppliedRequest)
         /// The error follows from the write and the rows.
         case rejected(any Error)
         /// The error is transient, such as a deadlock or a timeout.
@@ -108,7 +108,7 @@ struct WALTransaction {
             isValid = true
             try await connection.query("RELEASE SAVEPOINT holdfast_write")
             cursor.position = entry.position
-            return .applied(AppliedEntry(entry: entry, result: result))
+            return .applied(AppliedRequest(entry: entry, result: result))
         } catch {
             let cause = isValid ? .failure : await connection.cause(of: error)
             guard cause != .corruption else {
@@ -157,7 +157,7 @@ struct WALTransaction {
     }
 
     /// Stores the cursor, and the IDs and results of the applied entries; throws if the transaction was lost before.
-    func save(_ applied: [AppliedEntry]) async throws {
+    func save(_ applied: [AppliedRequest]) async throws {
         let values = [cursor.deployment, cursor.log, cursor.position.index, cursor.position.tag]
             .map { String(Int64(bitPattern: $0)) }.joined(separator: ", ")
         let updated = try await connection.query(
