@@ -77,8 +77,8 @@ enum OpenAPI {
         case .list(let schema):
             // OpenAPI 3.1 cannot describe a sequence of objects. Version 3.2 has `itemSchema` for that.
             JSONFields([
-                (APIResponse.arrayType, JSON.object([("schema", Schema.list(schema).json)])),
-                (APIResponse.linesType, JSON.object([("x-itemSchema", schema.json)])),
+                (APIResponse.arrayType.description, JSON.object([("schema", Schema.list(schema).json)])),
+                (APIResponse.linesType.description, JSON.object([("x-itemSchema", schema.json)])),
             ])
         case .other(let type):
             // A generated client discards a body that has no schema.

@@ -1,0 +1,82 @@
+internal import HTTPTransport
+internal import Holdfast
+internal import HoldfastTextFormats
+
+// The handler of `/append`. `NodeAPI.respond(to:)` explains why its helpers are not inlined.
+
+extension NodeAPI {
+    /// Queues the writes in the body of a request.
+    func append(_ request: APIRequest) async throws -> APIResponse {
+        let (writes, areEntries) = try Self.writes(in: request)
+        let regions = try request.query.regions()
+        let epoch = try request.query.number("epoch")
+        guard request.via == nil, !areEntries else {
+            return Self.response(try await appendDelivery(writes, areEntries, via: request.via, to: regions, epoch))
+        }
+        let target = try backend.requireTarget()
+        return Self.response(try await target.append(writes, to: regions, ifEpoch: epoch, waitMilliseconds: 0, as: nil))
+    }
+
+    /// Queues writes that come from another queue, and checks that they are not in a loop.
+    @inline(never) private func appendDelivery(
+        _ writes: AppendWrites,
+        _ areEntries: Bool,
+        via path: DeliveryPath?,
+        to regions: [RegionID],
+        _ epoch: UInt64?
+    ) async throws -> [AppendReceipt] {
+        let receipts = try await loops.withLoopCheck(path, to: regions, of: backend) {
+            try await backend.requireTarget().append(
+                writes,
+                to: regions,
+                ifEpoch: epoch,
+                waitMilliseconds: 0,
+                as: areEntries ? Requeue() : nil
+            )
+        }
+        if areEntries, case .known(let known) = writes {
+            for receipt in receipts { try await loops.checkNotMoved(known, receipt, of: backend) }
+        }
+        return receipts
+    }
+
+    @inline(never) private static func response(_ receipts: [AppendReceipt]) -> APIResponse {
+        .json(.array(receipts.map { $0.written }))
+    }
+
+    /// Parses a body in any form that `holdfast append` accepts.
+    ///
+    /// `areEntries` says whether any write has a position or an enqueue time, as the entries of a queue do.
+    @inline(never) private static func writes(in request: APIRequest) throws -> (AppendWrites, areEntries: Bool) {
+        var splitter = ObjectSplitter(lengthMax: APIRequest.bodyBytesMax)
+        var (decoder, bytes) = (InputWrites(), 0)
+        var (known, new): ([OutstandingWrite], [NewWrite]) = ([], [])
+        var rest = request.body[...]
+        while true {
+            // Parse the body in chunks, to avoid a second copy of it in memory.
+            let piece = Array(rest.prefix(256 << 10))
+            rest = rest.dropFirst(piece.count)
+            do throws(ForeignInput) {
+                try splitter.feed(piece)
+            } catch {
+                throw BadRequest("The body is \(error.what), not JSON. \(error.advice)")
+            }
+            while let object = splitter.next() {
+                let input: InputWrite
+                do throws(MalformedLine) { input = try decoder.decode(object) } catch {
+                    throw BadRequest("\(object.place(line: error.line).name): \(error.reason).")
+                }
+                switch input {
+                case .known(let write): known.append(write)
+                case .new(let write): new.append(write)
+                }
+                // The store checks these limits too, but the rest of the body could be millions of writes.
+                bytes += input.rawBytes
+                try StoreLimits.checkCall(known.count + new.count, isAll: false)
+                try StoreLimits.checkCall(bytes: bytes, isAll: false)
+            }
+            try request.reserveWrites?(known.count + new.count)
+            if piece.isEmpty { return (new.isEmpty ? .known(known) : .new(new), decoder.hasOldWrites) }
+        }
+    }
+}
