@@ -48,6 +48,7 @@ extension NodeAPI {
     ///
     /// `areEntries` says whether any write has a position or an enqueue time, as the entries of a queue do.
     @inline(never) private static func writes(in request: APIRequest) throws -> (AppendWrites, areEntries: Bool) {
+        if let writes = onlyWrite(in: request.body) { return writes }
         var splitter = ObjectSplitter(lengthMax: APIRequest.bodyBytesMax)
         var (decoder, bytes) = (InputWrites(), 0)
         var (known, new): ([OutstandingWrite], [NewWrite]) = ([], [])
@@ -77,6 +78,20 @@ extension NodeAPI {
             }
             try request.reserveWrites?(known.count + new.count)
             if piece.isEmpty { return (new.isEmpty ? .known(known) : .new(new), decoder.hasOldWrites) }
+        }
+    }
+
+    /// Decodes the usual body, a short line with one valid write, which needs no splitting; nil for any other body.
+    private static func onlyWrite(in body: [UInt8]) -> (AppendWrites, areEntries: Bool)? {
+        guard body.count <= 4096, body.first == UInt8(ascii: "{") else { return nil }
+        // Unlike `contains`, this loop has no branch, so the compiler can vectorise it.
+        var lineEnds: UInt8 = 0
+        for index in 0..<body.count - 1 { lineEnds |= body[index] == UInt8(ascii: "\n") ? 1 : 0 }
+        var decoder = InputWrites()
+        guard lineEnds == 0, let write = try? decoder.decode(InputObject(body)) else { return nil }
+        switch write {
+        case .known(let write): return (.known([write]), decoder.hasOldWrites)
+        case .new(let write): return (.new([write]), decoder.hasOldWrites)
         }
     }
 }
