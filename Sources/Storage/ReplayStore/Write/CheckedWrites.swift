@@ -18,12 +18,14 @@ struct CheckedWrites: Sendable {
         /// Creates a run of `count` writes that begins with `write`, which is at `index` among the append's writes.
         init(_ write: OutstandingWrite, at index: Int = 0, count: Int = 1) {
             (origin, incarnation, firstSequence) = (write.origin, write.incarnation, write.sequence)
-            (firstIndex, self.count) = (index, count)
+            firstIndex = index
+            self.count = count
         }
 
         fileprivate init(_ first: WriteIdentity) {
             (origin, incarnation, firstSequence) = (first.origin, first.incarnation, first.sequence)
-            (firstIndex, count) = (0, 0)
+            firstIndex = 0
+            count = 0
         }
     }
 
@@ -39,21 +41,29 @@ struct CheckedWrites: Sendable {
 
     /// Validates the writes; throws if they exceed a size limit, or if two share an identity but differ in content.
     init(_ writes: [OutstandingWrite], to regions: [RegionID]) throws(HoldfastError) {
-        (count, rawBytes) = (writes.count, try Self.checkSizes(writes, to: regions))
+        count = writes.count
+        rawBytes = try Self.checkSizes(writes, to: regions)
         (runs, repeated) = try Self.findRuns(writes)
     }
 
     /// Creates the summary of an append with one write of `rawBytes` bytes, which the caller has already validated.
-    init(singleOf rawBytes: Int) { (count, self.rawBytes, runs, repeated) = (1, rawBytes, [], []) }
+    init(singleOf rawBytes: Int) {
+        count = 1
+        self.rawBytes = rawBytes
+        runs = []
+        repeated = []
+    }
 
     /// Verifies that no two writes of one append share an identity but differ in content.
     ///
     /// The caller must already have checked the size limits. `frames` are the same writes in encoded form. If they show
     /// one origin and incarnation with consecutive sequence numbers, the writes are not compared individually.
     init(_ writes: [OutstandingWrite], rawBytes: Int, in frames: [PreparedFrame]) throws(HoldfastError) {
-        (count, self.rawBytes) = (writes.count, rawBytes)
+        count = writes.count
+        self.rawBytes = rawBytes
         if let run = Self.singleRun(of: frames) {
-            (runs, repeated) = ([run], [])
+            runs = [run]
+            repeated = []
         } else {
             (runs, repeated) = try Self.findRuns(writes)
         }
@@ -69,7 +79,10 @@ struct CheckedWrites: Sendable {
             bytes += write.rawBytes
         }
         try Self.checkTotalSize(bytes, regionCount: regions.count)
-        (count, rawBytes, runs, repeated) = (writes.count, bytes, [], [])
+        count = writes.count
+        rawBytes = bytes
+        runs = []
+        repeated = []
     }
 
     /// Validates the sizes and identities of writes that are already encoded as frames.
@@ -82,7 +95,10 @@ struct CheckedWrites: Sendable {
         }
         let bytes = frames.reduce(0) { $0 + $1.rawBytes }
         try Self.checkTotalSize(bytes, regionCount: regions.count)
-        (count, rawBytes, runs, repeated) = (run.count, bytes, [run], [])
+        count = run.count
+        rawBytes = bytes
+        runs = [run]
+        repeated = []
     }
 
     /// Returns one run that covers all entries, if the frames' encoded columns show that the entries have one origin

@@ -128,7 +128,8 @@ package final class FailoverState: Sendable {
                 }
             }
             let snapshot = machines.working.snapshot
-            (machines.storing, machines.hasChanged) = (snapshot, false)
+            machines.storing = snapshot
+            machines.hasChanged = false
             return (now, (snapshot, machines.stored))
         }
         if let time, let now { transaction.recordClockLag(wall: time.wall, now: now) }
@@ -147,7 +148,8 @@ package final class FailoverState: Sendable {
                 machines.committed = machines.working
                 if let storing = machines.storing { machines.stored = storing }
             } else {
-                (machines.working, machines.hasChanged) = (machines.committed, true)
+                machines.working = machines.committed
+                machines.hasChanged = true
             }
             machines.storing = nil
         }

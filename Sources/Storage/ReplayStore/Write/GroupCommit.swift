@@ -168,7 +168,8 @@ final class Completions: Sendable {
     ///
     /// The appends themselves are not retained, because one slow task would keep all their payloads in memory.
     init(_ waiting: [WaitingTask<GroupCommit.Completion>], _ outcomes: [GroupCommit.Outcome]) {
-        (self.waiting, self.outcomes) = (waiting, outcomes)
+        self.waiting = waiting
+        self.outcomes = outcomes
     }
 
     /// Resumes the tasks that are still waiting.
@@ -325,9 +326,10 @@ extension GroupCommit {
 
         /// Records that a transaction has finished, and sets the batching parameters for the next one.
         mutating func transactionFinished(_ next: Transactor.BatchingHints) {
-            (isRunning, canRunInline, expectedRequests, lingerDeadline) = (
-                false, next.canRunInline, max(1, next.expectedCallers), next.lingerDeadline
-            )
+            isRunning = false
+            canRunInline = next.canRunInline
+            expectedRequests = max(1, next.expectedCallers)
+            lingerDeadline = next.lingerDeadline
             countAtLastPoll = -1
         }
 
@@ -349,12 +351,14 @@ extension GroupCommit {
         /// arrived. It stops waiting as soon as one poll finds no new request, or after twice the duration of the last
         /// commit. A lone caller is never delayed.
         mutating func nextWriterStep() -> Step {
-            (isSleeping, isPolling) = (true, false)
+            isSleeping = true
+            isPolling = false
             if isRunning { return .sleep }
             if expectedRequests > 1, count < expectedRequests, count > countAtLastPoll, !isClosing,
                 System.monotonicNanoseconds < lingerDeadline
             {
-                (isPolling, countAtLastPoll) = (true, count)
+                isPolling = true
+                countAtLastPoll = count
                 return .poll
             }
             expectedRequests = 1
@@ -368,7 +372,9 @@ extension GroupCommit {
         ///
         /// The first append is included even if it exceeds those limits.
         private mutating func takeBatch() -> Batch {
-            var (entries, size, end) = (0, 0, 0)
+            var entries = 0
+            var size = 0
+            var end = 0
             while end < appends.count {
                 let call = appends.calls[end]
                 entries += call.writes.count * call.regions.count

@@ -34,7 +34,8 @@ package enum MachineRows {
         over stored: FailoverMachine.Snapshot?,
         _ transaction: inout StoreTransaction
     ) throws(HoldfastError) {
-        let (core, record) = (transaction.core, snapshot.leases)
+        let core = transaction.core
+        let record = snapshot.leases
         // Without leases, a standalone store may lose a pending failover in a crash. Replicas must store it, because
         // their states have to be identical.
         if record.needsRow || core.isReplicated && record.closings > 0 {
@@ -67,7 +68,9 @@ package enum MachineRows {
         func value(_ name: ControllerRows.Name) throws(HoldfastError) -> [UInt8] {
             try fields(Key.controller(name.rawValue), name.rawValue)
         }
-        let (configuration, epoch, time) = (try value(.configuration), try value(.epoch), try value(.time))
+        let configuration = try value(.configuration)
+        let epoch = try value(.epoch)
+        let time = try value(.time)
         var statuses: [RegionSnapshot] = []
         for region in regions {
             let row = try fields(Key.controllerRegion(region), region.rawValue)

@@ -9,7 +9,8 @@ private let movedKey = Key.text("moved")
 extension StoreTransaction {
     /// Marks the store as migrated to `cluster`, after which it can no longer be opened for writing.
     package mutating func markMoved(to cluster: String, at time: Timestamp) throws(HoldfastError) {
-        (core.superblock.backedUp, core.running.superblockChanged) = (time, true)
+        core.superblock.backedUp = time
+        core.running.superblockChanged = true
         try put(Array(cluster.utf8), key: movedKey, in: .superblock)
     }
 }

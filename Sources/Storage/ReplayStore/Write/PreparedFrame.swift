@@ -84,7 +84,9 @@ package struct PreparedFrame: Sendable {
 
     /// Wraps a frame of `entries` that was encoded elsewhere.
     init(_ frame: LogFrame, of entries: FrameEntries) {
-        (self.frame, dictionary, self.entries) = (frame, nil, entries)
+        self.frame = frame
+        dictionary = nil
+        self.entries = entries
     }
 
     /// The header for a block with this frame, at a position in a queue.
@@ -142,7 +144,8 @@ package struct PreparedFrame: Sendable {
             let size = writes[index].rawBytes + 16
             if index > start, index - start == FrameContent.entriesMax || bytes + size > FrameContent.bytesTarget {
                 parts.append(start..<index)
-                (start, bytes) = (index, 0)
+                start = index
+                bytes = 0
             }
             bytes += size
         }
@@ -212,6 +215,8 @@ package struct LogFrame: Sendable, Hashable {
     }
 
     init(isCompressed: Bool, contentLength: Int, bytes: [UInt8]) {
-        (self.isCompressed, self.contentLength, self.bytes) = (isCompressed, contentLength, bytes)
+        self.isCompressed = isCompressed
+        self.contentLength = contentLength
+        self.bytes = bytes
     }
 }

@@ -81,7 +81,9 @@ package final class QueueState {
     }
 
     func beginTransaction() {
-        (isTouched, isDirty, hasNewDepartures) = (false, false, false)
+        isTouched = false
+        isDirty = false
+        hasNewDepartures = false
         tally = StoreMetrics.Tally()
     }
 }
@@ -94,7 +96,8 @@ struct HeadEntries {
     let columns: FrameEntries
 
     init(firstPosition: UInt64, _ entries: FrameEntries) {
-        (self.firstPosition, columns) = (firstPosition, entries)
+        self.firstPosition = firstPosition
+        columns = entries
         rawBytes = (0..<entries.count).map(entries.rawBytes)
         enqueuedAt = (0..<entries.count).map(entries.enqueuedAt)
     }

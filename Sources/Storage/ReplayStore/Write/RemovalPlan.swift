@@ -24,10 +24,12 @@ struct RemovalPlan {
     var rawBytes: UInt64 = 0
 
     fileprivate mutating func remove(_ entry: QueueEntry, chainAfter: Hash128, keepsValue: Bool) {
-        let (position, bytes) = (entry.position, UInt64(entry.write.rawBytes))
+        let position = entry.position
+        let bytes = UInt64(entry.write.rawBytes)
         var gap = Gap(positions: position...position, rawBytes: bytes, anchor: chainAfter)
         if let last = gaps.last, last.positions.upperBound + 1 == position {
-            (gap.positions, gap.rawBytes) = (last.positions.lowerBound...position, last.rawBytes + bytes)
+            gap.positions = last.positions.lowerBound...position
+            gap.rawBytes = last.rawBytes + bytes
             gaps.removeLast()
         }
         gaps.append(gap)
@@ -64,7 +66,9 @@ extension RowReader where Self: ~Copyable {
                 let block = try stored.verified()
                 return (block, try block.entries(codec))
             }
-            var (chain, run, pieces) = (Chain(block.header.chainBefore), [QueueEntry](), [RemovalPlan.Piece]())
+            var chain = Chain(block.header.chainBefore)
+            var run = [QueueEntry]()
+            var pieces = [RemovalPlan.Piece]()
             var chainBeforeRun = chain.digest
             let removedBefore = cut.entries.count
             for entry in entries {
@@ -76,7 +80,8 @@ extension RowReader where Self: ~Copyable {
                     continue
                 }
                 if !run.isEmpty { pieces.append(piece(of: run, after: chainBeforeRun)) }
-                (run, chainBeforeRun) = ([], chain.digest)
+                run = []
+                chainBeforeRun = chain.digest
                 if isQueued { cut.remove(entry, chainAfter: chain.digest, keepsValue: parks) }
             }
             guard cut.entries.count > removedBefore else { return }

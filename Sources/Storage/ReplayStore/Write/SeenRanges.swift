@@ -89,9 +89,12 @@ package struct SeenRanges: Sendable {
     /// Notes that all changed rows were written.
     package mutating func markClean() {
         for index in changedIndices where ranges[index].isChanged {
-            (ranges[index].isStored, ranges[index].isChanged) = (true, false)
+            ranges[index].isStored = true
+            ranges[index].isChanged = false
         }
-        (changed, gone, floorChanged) = (nil, [], false)
+        changed = nil
+        gone = []
+        floorChanged = false
     }
 
     /// Adds a range that was read from the table `seen`; ranges must be loaded in key order.
@@ -174,7 +177,8 @@ package struct SeenRanges: Sendable {
             markDirty(at: index - 1)
         case (false, true):
             markDeleted(ranges[index])
-            (ranges[index].first, ranges[index].isStored) = (first, false)
+            ranges[index].first = first
+            ranges[index].isStored = false
             markDirty(at: index)
         case (false, false):
             let isKnown =

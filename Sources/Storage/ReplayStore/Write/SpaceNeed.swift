@@ -27,7 +27,9 @@ extension ReplayStore {
     /// The space that a removal step needs; none if its transaction will refuse it.
     package func spaceNeed(of step: RemovalStep) async throws(HoldfastError) -> SpaceNeed {
         guard step.isValid, !step.advancesHead else { return SpaceNeed() }
-        let (codec, level, intent) = (codec, options.compressionLevel, step.intent)
+        let codec = codec
+        let level = options.compressionLevel
+        let intent = step.intent
         return try await read { (view) throws(HoldfastError) in
             guard let row = try view.regionRow(intent.region), let plan = try? view.plan(step, row, codec, level: level)
             else { return SpaceNeed() }

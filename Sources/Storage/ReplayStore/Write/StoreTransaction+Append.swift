@@ -337,7 +337,8 @@ extension StoreTransaction {
     private func recordIdentities(of call: AppendCall, _ admission: Admission) {
         guard admission.accepted > 0 else { return }
         var nextDuplicate = 0
-        let (duplicates, runs) = (admission.duplicates, call.runs)
+        let duplicates = admission.duplicates
+        let runs = call.runs
         for run in runs {
             let seen = admission.queue.seen(of: run.origin)
             // Record each stretch of consecutive sequences between this run's duplicates as one range.

@@ -76,7 +76,8 @@ extension StoreTransaction {
     package var unqueued: [UnqueuedWrites] { core.superblock.unqueued }
 
     private mutating func record(_ writes: UnqueuedWrites) throws(HoldfastError) {
-        var (records, record) = (unqueued, writes)
+        var records = unqueued
+        var record = writes
         if let place = records.firstIndex(where: { $0.region == record.region }) {
             let earlier = records.remove(at: place)
             record.count &+= earlier.count

@@ -100,7 +100,8 @@ extension StoreTransaction {
     mutating func recountBytes(of queue: QueueState, without claim: UInt64) throws(HoldfastError) -> UInt64 {
         var (rawBytes, storedBytes): (UInt64, UInt64) = (0, 0)
         var isWhole = true
-        let (head, codec) = (queue.row.headPosition, core.codec)
+        let head = queue.row.headPosition
+        let codec = core.codec
         try forEachBlock(of: queue.row.number) { (block) throws(HoldfastError) in
             storedBytes += block.storedBytes
             let position = try block.position()

@@ -209,7 +209,8 @@ extension StoreTransaction {
         for position in retry.positions { guard try row(Key.number(position), in: table) != nil else { return nil } }
         let count = UInt64(retry.positions.count)
         try checkRoom(for: retry, in: queue)
-        let (accepted, first) = (queue.row.counters.accepted, queue.row.nextPosition)
+        let accepted = queue.row.counters.accepted
+        let first = queue.row.nextPosition
         for frame in retry.frames { try store(frame, skipping: nil, in: queue) }
         for position in retry.positions { try delete(Key.number(position), in: table) }
         let earlier = try provenances(at: retry.positions, of: retry.queue)
@@ -229,7 +230,8 @@ extension StoreTransaction {
 
     /// Throws `full` if requeueing the dead letters would exceed a limit; queued entries are never dropped for them.
     private func checkRoom(for retry: DeadLetterRetry, in queue: QueueState) throws(HoldfastError) {
-        let (region, count) = (queue.region, UInt64(retry.positions.count))
+        let region = queue.region
+        let count = UInt64(retry.positions.count)
         let bytes = core.isReplicated ? retry.rawBytes : retry.bytes
         let own = try excess(of: queue, adding: count, bytes: bytes, now: retry.now)
         let all = try totalExcess([(region, bytes, count)])[region]

@@ -125,7 +125,8 @@ extension StoreTransaction {
 
     /// Extends the queue's identity index to cover the blocks that were appended since it was last updated.
     private func indexNewBlocks(of queue: QueueState) throws(HoldfastError) {
-        let (row, waiting) = (queue.row, queue.undelivered)
+        let row = queue.row
+        let waiting = queue.undelivered
         guard waiting.blocks.next < row.nextPosition else { return }
         waiting.blocks.trim(before: row.headPosition)
         var next = max(waiting.blocks.next, row.headPosition)

@@ -165,7 +165,8 @@ extension StoreTransaction {
         case .entriesAtMost(let most): return row.entries > most ? row.entries - most : 0
         case .storedAtMost(let bytes): return row.storedBytes > bytes ? .max : 0
         case .rawAtMost(let bytes):
-            var (left, count) = (row.rawBytes, UInt64(0))
+            var left = row.rawBytes
+            var count = UInt64(0)
             guard left > bytes else { return 0 }
             for size in try headEntries(of: queue, block).rawBytes[start...] where left > bytes {
                 left -= min(left, UInt64(size))
@@ -238,7 +239,9 @@ extension StoreTransaction {
         queue.row.counters.add(queue.row.entries, departure)
         queue.row.headPosition = queue.row.nextPosition
         queue.row.attempts = 0
-        (queue.row.entries, queue.row.rawBytes, queue.row.storedBytes) = (0, 0, 0)
+        queue.row.entries = 0
+        queue.row.rawBytes = 0
+        queue.row.storedBytes = 0
         markDirty(queue)
     }
 

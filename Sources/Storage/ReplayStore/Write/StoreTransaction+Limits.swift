@@ -38,7 +38,8 @@ extension StoreTransaction {
         bytes: UInt64,
         now: Timestamp
     ) throws(HoldfastError) -> Excess {
-        let (region, limits) = (queue.region, queue.row.limits)
+        let region = queue.region
+        let limits = queue.row.limits
         let waiting = UInt64(queue.singles.count)
         let entries = queue.row.entries + waiting
         let stored = core.bytesAgainstLimit(queue.row) &+ UInt64(queue.singles.bytes)

@@ -47,7 +47,9 @@ extension HoldfastError {
                 + "renumbered it.",
             region: write.origin
         )
-        (error.field, error.index, error.identity) = (outboxField, index, write.identity)
+        error.field = outboxField
+        error.index = index
+        error.identity = write.identity
         return error
     }
 }

@@ -22,7 +22,9 @@ package struct RemovalStep: Sendable, Hashable {
     package var isSelective: Bool
 
     package init(_ intent: Removal.Intent, _ positions: [ClosedRange<UInt64>], isSelective: Bool = false) {
-        (self.intent, self.positions, self.isSelective) = (intent, positions, isSelective)
+        self.intent = intent
+        self.positions = positions
+        self.isSelective = isSelective
     }
 
     var advancesHead: Bool { intent.action == .move && !isSelective }
@@ -88,7 +90,8 @@ extension StoreTransaction {
     {
         let cut = try plan(step, queue)
         guard !cut.entries.isEmpty else { return 0 }
-        let (action, count) = (step.intent.action, UInt64(cut.entries.count))
+        let action = step.intent.action
+        let count = UInt64(cut.entries.count)
         try replaceBlocks(cut, of: queue)
         for gap in cut.gaps {
             let (first, last) = (gap.positions.lowerBound, gap.positions.upperBound)
@@ -136,7 +139,8 @@ extension StoreTransaction {
         let table = Table.queue(queue.row.number)
         // Clear the caches of the old blocks. Merging the cached small blocks would restore the removed entries.
         queue.smallBlocks.removeAll()
-        (queue.headEntries, queue.undelivered) = (nil, UndeliveredWrites())
+        queue.headEntries = nil
+        queue.undelivered = UndeliveredWrites()
         for block in cut.blocks {
             for piece in block.pieces {
                 try putRaw(

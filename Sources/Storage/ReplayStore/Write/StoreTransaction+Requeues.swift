@@ -13,7 +13,8 @@ extension StoreTransaction {
         if let receipt = requeue.receipt { for region in call.regions { try checkQueue(receipt.queue, of: region) } }
         let results = try append(call)
         for (region, result) in zip(call.regions, results) {
-            var (known, duplicates) = (requeue.provenances.makeIterator(), result.duplicates[...])
+            var known = requeue.provenances.makeIterator()
+            var duplicates = result.duplicates[...]
             var sources: [Provenance?] = []
             for index in 0..<call.writes.count {
                 let source = known.next()
@@ -121,7 +122,8 @@ extension StoreTransaction {
 
     /// Deletes the rows of a queue whose entries have all left, and are not dead letters.
     private mutating func trimRequeues(of queue: QueueState) throws(HoldfastError) {
-        let (number, head) = (queue.row.number, queue.row.headPosition)
+        let number = queue.row.number
+        let head = queue.row.headPosition
         let prefix = RequeueRow.prefix(queue: number)
         var passed: [(key: [UInt8], positions: ClosedRange<UInt64>)] = []
         var next = RequeueTrim(from: head, dueAfter: .max)

@@ -14,7 +14,10 @@ extension WALState {
         self = stored ?? WALState(store: store)
         // A different store ID means that the store was restored, loaded or recovered, so it may lack the latest log
         // entries.
-        if stored?.store != store { (isStale, head) = (true, nil) }
+        if stored?.store != store {
+            isStale = true
+            head = nil
+        }
     }
 }
 
@@ -46,7 +49,10 @@ extension StoreTransaction {
     /// Stores the state of the write-ahead log; from then on, the store refuses all other appends.
     package mutating func store(_ wal: WALState) throws(HoldfastError) {
         try put(wal.encoded(), key: WALState.key, in: .controller)
-        if !core.superblock.hasWAL { (core.superblock.hasWAL, core.running.superblockChanged) = (true, true) }
+        if !core.superblock.hasWAL {
+            core.superblock.hasWAL = true
+            core.running.superblockChanged = true
+        }
     }
 
     package func comparisonReport() throws(HoldfastError) -> ComparisonReport { try core.superblock.comparisonReport() }
@@ -61,7 +67,8 @@ extension StoreTransaction {
     package mutating func removeWAL() throws(HoldfastError) {
         try delete(WALState.key, in: .controller)
         if core.superblock.comparison.take() != nil { try delete(ComparisonReport.key, in: .superblock) }
-        (core.superblock.hasWAL, core.running.superblockChanged) = (false, true)
+        core.superblock.hasWAL = false
+        core.running.superblockChanged = true
         // Wake the replays, which are probing the databases.
         for region in regions { markDirty(try queue(region)) }
     }
