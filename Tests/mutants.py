@@ -200,8 +200,15 @@ MUTANTS = [
         "JournalTests|JournalDamageTests|JournalProcessTests|PowerTests",
     ),
     (
+        "a caller that commits on its own thread never yields",
+        STORE + "Write/GroupCommit.swift",
+        "loneTransactionsLeft == 0",
+        "!ON && @",
+        "FairnessTests",
+    ),
+    (
         "a reader adds an older journal to a newer checkpoint",
-        STORE + "Write/StoreCore.swift",
+        STORE + "Write/StoreCatalog.swift",
         "if number == checkpoint { return memtable }",
         "if number == checkpoint || ON && number > checkpoint { return memtable }",
         "StoreJournalTests",
