@@ -16,6 +16,15 @@ public protocol DeploymentController: Sendable {
     /// writes and dead letters do not prevent a promotion; ``Promotion/pending`` reports their number. With leases, the
     /// call first waits until the old primary's leases have expired. See `Documentation/Leases.md`.
     ///
+    /// ```swift
+    /// let epoch = controller.epoch
+    /// if await isUnreachable("us") {
+    ///     // This throws staleEpoch if the primary has changed during the check.
+    ///     let promotion = try await controller.demoteAndPromote("us", ifEpoch: epoch)
+    ///     await clients.redirect(to: promotion.promoted, epoch: promotion.epoch)
+    /// }
+    /// ```
+    ///
     /// - Parameters:
     ///   - failed: The acting primary, in any state of health.
     ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
@@ -83,6 +92,12 @@ public protocol DeploymentController: Sendable {
     ///
     /// This works under load, as long as a replay is sending the target's queue; see `Documentation/Leases.md`. Without
     /// leases and without a running replay, the queue must already be empty.
+    ///
+    /// ```swift
+    /// // Before planned maintenance of the primary, move its role to eu.
+    /// let promotion = try await controller.switchover(to: "eu", ifEpoch: controller.epoch)
+    /// await clients.redirect(to: promotion.promoted, epoch: promotion.epoch)
+    /// ```
     ///
     /// With leases, the target must have no dead letters. Without leases, dead letters do not prevent the switchover,
     /// although the target has not received them; ``Promotion/pending`` reports their number. Queue them again with

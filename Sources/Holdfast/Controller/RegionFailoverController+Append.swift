@@ -13,6 +13,13 @@ extension RegionFailoverController {
     ///
     /// On return, the write survives a crash of the process, a crash of the system and a power loss.
     ///
+    /// ```swift
+    /// try await controller.append(key: "user:7", value: "blue", to: "eu")
+    ///
+    /// // If the queue is full, this call waits up to a second for space.
+    /// try await controller.append(key: "user:8", value: "red", to: "eu", waitMilliseconds: 1000)
+    /// ```
+    ///
     /// The store assigns the write's identity, so this call is not idempotent: repeating it after an unknown outcome
     /// can queue the write twice. To retry safely, assign identities yourself and use
     /// ``append(_:to:ifEpoch:waitMilliseconds:)-([OutstandingWrite],RegionID,_,_)``.
@@ -111,6 +118,12 @@ extension RegionFailoverController {
     ///
     /// A delivered batch can end in the middle of an append, so use one write for one transaction of the receiver.
     ///
+    /// ```swift
+    /// // Both regions get both writes, or nothing is queued.
+    /// let writes: [NewWrite] = [.put("user:7", "blue"), .delete("user:8")]
+    /// try await controller.append(new: writes, to: ["eu", "ap"])
+    /// ```
+    ///
     /// - Returns: A receipt for each region, in the order given.
     /// - Throws: ``HoldfastError``, as for one region.
     @discardableResult
@@ -132,6 +145,13 @@ extension RegionFailoverController {
     /// On return, the writes survive a crash of the process, a crash of the system and a power loss. The call is
     /// idempotent: the queue deduplicates writes by their identity, even after they have been acknowledged. A caller
     /// that does not know the outcome of a call can therefore repeat it.
+    ///
+    /// ```swift
+    /// // Take the sequence number from your own log, so that a retry has the same identity.
+    /// let write = OutstandingWrite(origin: "us", incarnation: 1, sequence: 42, key: "user:7", value: "blue")
+    /// try await controller.append([write], to: "eu")
+    /// try await controller.append([write], to: "eu")  // This queues nothing.
+    /// ```
     ///
     /// If this throws, none of the writes is queued. The exceptions are `poisoned` and `ioFailed`, after which the
     /// outcome is unknown until the store has been reopened.

@@ -11,6 +11,13 @@ extension RegionFailoverController {
     /// differ from the given ones. Use ``openOrCreate(at:applying:limits:options:time:)`` to apply the given
     /// configuration instead, and ``setLimits(_:for:)`` to change the limits.
     ///
+    /// ```swift
+    /// let controller = try await RegionFailoverController.openOrCreate(
+    ///     at: directory + "/store",
+    ///     configuration: FailoverConfiguration(local: "us", regions: ["us", "eu", "ap"])
+    /// )
+    /// ```
+    ///
     /// - Important: Keep the store two levels below a mount point, such as `/data/holdfast/store` for a volume at
     ///   `/data`. If the volume is not mounted, the parent is missing, and this throws `notFound` instead of creating a
     ///   store.

@@ -48,6 +48,15 @@ extension RegionFailoverController {
     /// With the policy `parkKey`, a running replay parks a key's writes again as long as that key has any dead letter
     /// left. Pause the replay first if a key has more dead letters than one transaction moves.
     ///
+    /// ```swift
+    /// for letter in try await controller.deadLetters(for: "eu") {
+    ///     print(letter.position, letter.write.keyText, letter.reason)
+    /// }
+    ///
+    /// // Fix the cause, and check that the key has no newer write, which the retry would overwrite.
+    /// try await controller.retryDeadLetters("eu", .key(Array("user:7".utf8)))
+    /// ```
+    ///
     /// - Parameters:
     ///   - region: The region.
     ///   - selection: The dead letters to queue again.

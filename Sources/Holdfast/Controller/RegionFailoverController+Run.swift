@@ -13,6 +13,15 @@ extension RegionFailoverController {
     /// it is set to `suspectAfterMilliseconds`, so that a suspension of this machine does not make the other regions
     /// suspect.
     ///
+    /// ```swift
+    /// let detector = Task { try await controller.run() }
+    /// try await controller.heartbeat("eu")  // Repeat this whenever you hear from the region.
+    ///
+    /// // At shutdown:
+    /// detector.cancel()
+    /// try await detector.value
+    /// ```
+    ///
     /// A failed tick, for example on a full disk, does not end this method. The error is logged, ``health()`` reports
     /// it, and the next tick tries again.
     ///

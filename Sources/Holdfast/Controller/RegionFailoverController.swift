@@ -234,6 +234,13 @@ public final class RegionFailoverController: Sendable {
 
     /// The entries of a region's queue, in batches, from the first that is not acknowledged.
     ///
+    /// ```swift
+    /// for try await batch in controller.batches(for: "eu") {
+    ///     try await send(batch.entries)
+    ///     try await batch.acknowledge()
+    /// }
+    /// ```
+    ///
     /// - Parameters:
     ///   - region: The region that receives them.
     ///   - entriesMax: The maximum number of entries in a batch, at least 1.

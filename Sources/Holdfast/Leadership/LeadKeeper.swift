@@ -125,6 +125,16 @@ public final class LeadKeeper: Sendable {
 
     /// Runs `body` if this region holds a lease of which at least half the duration remains.
     ///
+    /// ```swift
+    /// let lead = LeadKeeper(controller, region: "us", waitsForBacklog: true)
+    /// let renewing = Task { try await lead.run() }  // Start this once in each process.
+    ///
+    /// try await lead.write(waitMilliseconds: 5000) { epoch in
+    ///     try await commit("user:7", "blue")  // Change your own database.
+    ///     try await controller.append(key: "user:7", value: "blue", to: "eu", ifEpoch: epoch)
+    /// }
+    /// ```
+    ///
     /// - Parameters:
     ///   - waitMilliseconds: How long to wait for a lease. The call does not wait if another region is known to be the
     ///     primary and no change of primary is pending.

@@ -143,9 +143,14 @@ public final class AppliedLedger: Sendable {
     /// the writes in the order in which they arrived, for example those of one batch. Acknowledge the batch only after
     /// this has returned.
     ///
-    /// ```
+    /// ```swift
     /// try await ledger.apply(writes) { (new, state) throws(HoldfastError) in
-    ///     for write in new { try state.set(write.value, for: write.key) }
+    ///     for write in new {
+    ///         switch write.kind {
+    ///         case .put: try state.set(write.value, for: write.key)
+    ///         case .delete: try state.remove(write.key)
+    ///         }
+    ///     }
     /// }
     /// ```
     ///

@@ -8,10 +8,10 @@ public import ReplayStore
 /// as the effect of the writes. After a crash, either both are stored or neither is, so each write is applied exactly
 /// once. Change a copy, and keep the copy only after the transaction has committed:
 ///
-/// ```
+/// ```swift
 /// var next = applied
-/// let new = try next.insert(writes.map(\.identity))
-/// // In one transaction: the effect of `new`, and the rows of `next.takeChanges()`.
+/// let new = try next.insert(writes.map(\.identity)).map { writes[$0] }
+/// try commit(new, next.takeChanges())  // In one transaction, apply the writes and store the changed rows.
 /// applied = next
 /// ```
 ///

@@ -8,10 +8,11 @@ internal import ReplayStore
 /// that the effect of the writes and their identities commit atomically. It works with any driver, because you pass a
 /// closure that runs a statement. With GRDB:
 ///
-/// ```
+/// ```swift
 /// try await database.write { db in
-///     try AppliedTable.apply(writes, query: { try String.fetchAll(db, sql: $0) }) { new in
-///         for write in new { try db.execute(sql: "…", arguments: [write.keyText, write.valueText]) }
+///     let query = { (sql: String) in try String.fetchAll(db, sql: sql) }
+///     try AppliedTable.apply(writes, query: query) { new in
+///         for write in new { try db.execute(sql: "INSERT INTO events VALUES (?)", arguments: [write.valueText]) }
 ///     }
 /// }
 /// ```

@@ -8,9 +8,9 @@ internal import ReplayStore
 /// It announces support for compression and pipelining, so that the sender can use the full bandwidth of a high-latency
 /// link. Create one per process, and call it from your route, with any HTTP server:
 ///
-/// ```
+/// ```swift
 /// let response = try await receiver.receive(headers: headers, body: body) { entries in
-///     try await database.write { db in try AppliedTable.apply(entries.map(\.write), query: …) { new in … } }
+///     try await store(entries.map(\.write))  // Deduplicate and commit them, for example with AppliedTable.
 /// }
 /// // Respond with response.status, response.headers and response.body.
 /// ```

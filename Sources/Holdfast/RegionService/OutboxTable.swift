@@ -9,10 +9,10 @@ internal import ReplayStore
 /// A process can crash between the COMMIT of a change and its `append`. To close that gap, save the write in the same
 /// transaction as the change, and let ``relay(from:query:append:)`` append it later, even after a restart. With GRDB:
 ///
-/// ```
+/// ```swift
 /// try await database.write { db in
-///     for statement in OutboxTable.insertion(key: "order:7", value: json) { try db.execute(sql: statement) }
-///     try db.execute(sql: "…")  // Your change.
+///     for statement in try OutboxTable.insertion(key: "order:7", value: json) { try db.execute(sql: statement) }
+///     try db.execute(sql: "INSERT INTO orders VALUES (7, ?)", arguments: [json])  // Your change.
 /// }
 /// ```
 ///

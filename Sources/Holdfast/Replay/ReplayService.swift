@@ -220,6 +220,17 @@ public final class ReplayService: Sendable {
     /// then acknowledged. After the grace period it is cancelled, and its entries stay queued. No sink is running when
     /// this returns. Call this only once.
     ///
+    /// ```swift
+    /// let service = ReplayService(controller, sinks: ["eu": { batch in try await send(batch.entries) }])
+    /// let running = Task { try await service.run() }
+    ///
+    /// try await controller.append(key: "user:7", value: "blue", to: "eu")
+    /// try await controller.wait(for: controller.syncPoint(for: "eu"))  // The write has left the queue.
+    ///
+    /// service.shutDown()
+    /// try await running.value
+    /// ```
+    ///
     /// If a region is removed from the deployment, its replay waits until the region is added again. After an error of
     /// the store, such as a full disk, the service retries with backoff, and ``ReplayStatus/storeError`` reports the
     /// error. A batch that was already delivered is then acknowledged without being sent again. Retrying does not help

@@ -20,6 +20,7 @@ public import ServiceLifecycle
 ///     try await edit(write.value)  // Your change, on that connection; it returns a result, or nil.
 /// }
 /// let replicated = ReplicatedDatabase(region, controller: link, backend: backend)
+/// let running = Task { try await replicated.run() }
 /// let confirmation = try await replicated.execute(request: id, key: key, value: json)  // In the primary.
 /// try await replicated.wait(for: confirmation.index)  // In any region, before you read your own write.
 /// ```

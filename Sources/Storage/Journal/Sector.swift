@@ -7,7 +7,7 @@ internal import HoldfastPlatform
 /// A file is a sequence of pages of 4,096 bytes, and a page has eight sectors of 512 bytes. A disk writes a sector
 /// completely or not at all, so each sector has its own checksum:
 ///
-/// ```
+/// ```text
 ///  0       8       16    20    24    28    32                              512
 ///  ┌───────┬───────┬─────┬─────┬─────┬─────┬───────────────────────────────┐
 ///  │ check │number │index│ size│ mark│files│ 480 bytes of content          │

@@ -2,7 +2,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("The examples on the landing pages of the API reference", .throttled) struct ReferenceTests {
+@Suite("The examples of the API reference", .throttled) struct ReferenceTests {
     private static let source = "ReferenceExamples.swift"
     private static let raftPage = page("RaftApply", in: "Replication/")
     private static let standalone = [
@@ -22,8 +22,25 @@ import Testing
         try await $serverAddress.withValue(server) { try await example.checkOutput() }
     }
 
-    @Test("each example prints what its page says", arguments: standalone) func output(example: Example) async throws {
+    @Test("each example on a landing page prints what the page says", arguments: standalone)
+    func output(example: Example) async throws {
         try await check(example)
+    }
+
+    @Test("each Swift block of a doc comment has an identical compiled copy, and each copy has such a block")
+    func comments() throws {
+        let documented = try CommentExample.documented()
+        let compiled = try CommentExample.compiled()
+        #expect(documented.count > 30)
+        for block in documented where block.language != "text" {
+            #expect(block.language == "swift", "mark the block at \(block.place) as swift or as text")
+            let isCompiled = compiled.contains { $0.lines == block.lines }
+            #expect(isCompiled, "copy the block at \(block.place) to CommentExampleTests or CommentExamples")
+        }
+        for example in compiled {
+            let isDocumented = documented.contains { $0.lines == example.lines }
+            #expect(isDocumented, "no doc comment has the example at \(example.place)")
+        }
     }
 
     @Test("that of HoldfastHTTP delivers to a server", .needsPython) func http() async throws {

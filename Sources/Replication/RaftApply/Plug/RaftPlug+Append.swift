@@ -16,6 +16,12 @@ extension RaftPlug {
     /// and never blocks. It reserves nothing, so a queue can exceed its limit by the entries that have passed the check
     /// and have not reached this member yet.
     ///
+    /// ```swift
+    /// // If the check throws, refuse the client's request.
+    /// let time = try plug.checkAppend([.put(key, value)], to: ["eu"])
+    /// try await engine.propose(.command(Command(key: key, value: value, time: time)))
+    /// ```
+    ///
     /// - Returns: The time to put into the entry, for ``apply(appending:to:at:time:)``.
     /// - Throws: `HoldfastError`, with `full`, `tooLarge`, `unknownRegion`, `notConfigured`, `invalidConfiguration` if
     ///   `regions` is empty or has duplicates, `illegalTransition` under write-ahead replication, `logUnavailable` if
@@ -43,6 +49,12 @@ extension RaftPlug {
     /// index. An index that was applied already has no effect. After a restart, repeat the calls for all entries after
     /// the last snapshot or after ``durableIndex``, even if your own state has them. A member that notices a
     /// skipped or changed call stops with `logConflict`.
+    ///
+    /// ```swift
+    /// // Every member runs this when the command is committed.
+    /// values[command.key] = command.value
+    /// try plug.apply(appending: [.put(command.key, command.value)], to: ["eu"], at: index, time: command.time)
+    /// ```
     ///
     /// The writes get consecutive identities. They are queued even beyond a limit whose policy is `reject`, so call
     /// ``checkAppend(_:to:)`` before you propose the entry. A write that is too large, or whose region is not

@@ -31,6 +31,15 @@ public final class RaftPlug: Sendable {
 
     /// Starts a member over an open state machine.
     ///
+    /// ```swift
+    /// let cluster = Array("orders".utf8)  // The name of the Raft group, which is the same on all members.
+    /// let stateMachine = try await FailoverStateMachine.open(at: directory + "/state", cluster: cluster)
+    /// let plug = RaftPlug(stateMachine, options: ReplicaOptions(name: "n1")) { replica in
+    ///     // Only the leader delivers the queues.
+    ///     try await ReplayService(ReplicatedController(replica), sinks: ["eu": HTTPSink(url: url)]).run()
+    /// }
+    /// ```
+    ///
     /// - Parameters:
     ///   - stateMachine: The open state machine, which ``close()`` closes.
     ///   - options: The options of the member. Its name must be unique in the cluster and stable across restarts, so
@@ -66,6 +75,14 @@ public final class RaftPlug: Sendable {
 
     /// Connects the plug to the engine; until then, all calls to a controller wait.
     ///
+    /// ```swift
+    /// plug.connect(
+    ///     isLeading: { engine.isLeader },
+    ///     readIndex: { try await engine.readIndex() },
+    ///     propose: { bytes in try await engine.propose(.holdfast(bytes)) }  // Tag the plug's entries.
+    /// )
+    /// ```
+    ///
     /// - Parameters:
     ///   - isLeading: Returns whether this member is the engine's leader; it must not block. Without it, the members
     ///     elect a leader through the log, which costs log entries every second. They also do so while the engine's
@@ -90,6 +107,14 @@ public final class RaftPlug: Sendable {
     /// which only advance ``durableIndex``, and may have index 0. The call returns before the entry is applied, but
     /// blocks while 32 MiB of entries are waiting to be applied.
     ///
+    /// ```swift
+    /// switch entry {
+    /// case .holdfast(let bytes): plug.apply(bytes, at: index)
+    /// case .command(let command): try state.apply(command, at: index)  // It calls apply(appending:to:at:time:).
+    /// case .membership: plug.apply([], at: index)
+    /// }
+    /// ```
+    ///
     /// The newest entries may be in memory only, so after a restart the engine must redeliver everything after its last
     /// snapshot, or after ``durableIndex``. A member that notices an omission stops with `logConflict`. If the member
     /// has stopped, the call does nothing, and every snapshot fails.
@@ -108,6 +133,14 @@ public final class RaftPlug: Sendable {
     ///
     /// Only some engines need this call, such as those that truncate their log without taking a snapshot.
     ///
+    /// ```swift
+    /// for (entry, index) in committed { try apply(entry, index) }
+    ///
+    /// // If your state is on disk, sync the plug first, so that it is never behind your state after a crash.
+    /// try plug.sync()
+    /// try state.commit()
+    /// ```
+    ///
     /// - Throws: `HoldfastError`, with `full`, `ioFailed`, `closed`, or the reason why the member has stopped.
     public func sync() throws(HoldfastError) {
         try runBlocking { () async throws(HoldfastError) in
@@ -121,6 +154,12 @@ public final class RaftPlug: Sendable {
     /// On return, the file is durable and includes every entry that was delivered before the call, so the engine may
     /// delete those entries. The call blocks for several seconds if the state is large, so do not make it on a thread
     /// that handles the engine's messages.
+    ///
+    /// ```swift
+    /// // Save your own state first, so that the plug's part is never the older one.
+    /// try state.save(to: directory + "/application")
+    /// try plug.snapshot(to: directory + "/holdfast")
+    /// ```
     ///
     /// The file is built in a directory `holdfast-scratch-*` beside it. If the process is killed, the next snapshot in
     /// the same parent directory removes that.
@@ -160,6 +199,15 @@ public final class RaftPlug: Sendable {
     /// The snapshot is verified, and then replaces the state atomically. The engine may redeliver entries that the
     /// snapshot includes; they are skipped. To go back to an older snapshot, or to start a new cluster from one,
     /// restore the result of ``copyForRollback(_:to:epochSeen:)`` instead.
+    ///
+    /// ```swift
+    /// try plug.restore(from: directory + "/holdfast")
+    ///
+    /// // If your state is on disk, make the plug durable at the snapshot's index before you install your part.
+    /// plug.apply([], at: snapshotIndex)
+    /// try plug.sync()
+    /// try state.load(from: directory + "/application")
+    /// ```
     ///
     /// - Throws: `HoldfastError`, with `damaged` if the file is incomplete or modified, `logWentBack` if it belongs to
     ///   another log, `needsSnapshot` if this member wrote it from a state that had diverged, `formatTooNew`, `full`,

@@ -50,6 +50,17 @@ public struct ReplayBatch: Sendable {
     /// throws, the entries may still be queued, in which case they are delivered again. Delivery is therefore at least
     /// once, and a receiver that must not apply a write twice has to deduplicate by its identity.
     ///
+    /// ```swift
+    /// for try await batch in controller.batches(for: "eu") {
+    ///     do {
+    ///         try await send(batch.entries)
+    ///         try await batch.acknowledge()
+    ///     } catch _ where batch.attempt < 3 {
+    ///         try await Task.sleep(for: .milliseconds(100))  // The next batch repeats these entries.
+    ///     }
+    /// }
+    /// ```
+    ///
     /// - Throws: ``HoldfastError``, with `closed` or `poisoned`, or with ``HoldfastError/Code-swift.struct/staleToken``
     ///   if the region was removed after the batch had been read. A replicated controller can also throw an error of
     ///   its proposal, such as `outcomeUnknown`.

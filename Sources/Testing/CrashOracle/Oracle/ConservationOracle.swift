@@ -18,10 +18,10 @@ private import ReplayStore
 ///   oracle's own count.
 ///
 /// ```swift
-/// var oracle = ConservationOracle(seed: 1, regions: ["eu-west-1"])
-/// let call = oracle.issue(100, to: ["eu-west-1"])
+/// var oracle = ConservationOracle(seed: 1, regions: ["eu"])
+/// let call = oracle.issue(100, to: ["eu"])
 /// oracle.appended(call, try await controller.append(call.writes, to: call.regions))
-/// for try await batch in controller.batches(for: "eu-west-1", entriesMax: 10) {
+/// for try await batch in controller.batches(for: "eu", entriesMax: 10) {
 ///     oracle.received(batch)
 ///     oracle.acknowledged(try await batch.acknowledge(), batch)
 /// }

@@ -34,11 +34,14 @@ public protocol PluggedApplication: PluggedCluster {
 /// A conformance suite for the code that connects an engine to a `RaftPlug`.
 ///
 /// ```swift
-/// @Test(arguments: conformance.cases) func conforms(case: ConformanceCase) async throws { try await `case`.run() }
+/// let conformance = RaftPlugConformance { try await makeCluster() }
+/// for test in conformance.cases { try await test.run() }
 /// ```
 ///
 /// It covers only the rules that an adapter can break: `entries`, `repetition`, `snapshots`, `reads`, `restarts` and
 /// `outages`. The plug itself guarantees the others.
+///
+/// With Swift Testing, pass ``cases`` as the arguments of a test, so that each case is reported separately.
 ///
 /// A case that fails can take minutes: see ``ConformanceCase``.
 public struct RaftPlugConformance: Sendable {

@@ -4,8 +4,14 @@ import ReplayStore
 /// Test cases that any implementation of `ReplicatedLog` must pass.
 ///
 /// ```swift
-/// @Test(arguments: conformance.cases) func conforms(case: ConformanceCase) async throws { try await `case`.run() }
+/// let conformance = ReplicatedLogConformance {
+///     let engine = try await startEngine()
+///     return ReplicatedLogConformance.Cluster(connect: { engine.connect() }, end: { await engine.close() })
+/// }
+/// for test in conformance.cases { try await test.run() }
 /// ```
+///
+/// With Swift Testing, pass ``cases`` as the arguments of a test, so that each case is reported separately.
 public struct ReplicatedLogConformance: Sendable {
     /// The engine that one test case runs against.
     public struct Cluster: Sendable {

@@ -4,11 +4,14 @@ internal import ReplayStore
 
 /// Test cases that any implementation of `OnDiskStateMachine` must pass.
 ///
-/// Run each case in a test of your own:
-///
 /// ```swift
-/// @Test(arguments: conformance.cases) func conforms(case: ConformanceCase) async throws { try await `case`.run() }
+/// let conformance = StateMachineConformance(FailoverConformanceCommands()) { path in
+///     try await FailoverStateMachine.open(at: path, cluster: Array("test".utf8))
+/// }
+/// for test in conformance.cases { try await test.run() }
 /// ```
+///
+/// With Swift Testing, pass ``cases`` as the arguments of a test, so that each case is reported separately.
 public struct StateMachineConformance<Machine: OnDiskStateMachine, Commands: ConformanceCommands>: Sendable {
     let commands: Commands
     let opening: @Sendable (_ path: String) async throws -> Machine
