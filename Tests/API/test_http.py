@@ -11,6 +11,7 @@ import signal
 import socket
 import subprocess
 import time
+import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
 
 from harness import DEPLOYMENT, SEED, THOROUGH, Node, ProgramTest, Sickness, free_port, probe, tool, until, writes
@@ -190,6 +191,45 @@ class HTTPTest(ProgramTest):
         later = clock.reply()
         self.assertEqual((later.status, later.headers["Date"] != date), (408, True))
         self.assertEqual(connection.ask("GET /live").status, 200)
+
+    def test_no_text_of_a_request_reaches_the_head_of_its_response(self) -> None:
+        self.start()
+        text = "x\r\nInjected: 1\r\n\r\nHTTP/1.1 200 OK"
+        escaped, quoted = urllib.parse.quote(text), json.dumps(text)
+        requests = [
+            request(f"GET /{escaped}"),
+            request(f"GET /batches?region={escaped}"),
+            request(f"GET /batches?region=eu&format={escaped}"),
+            request(f"GET /?{escaped}=1"),
+            request(APPEND, f'{{"key":{quoted},"value":{quoted}}}'.encode()),
+            request(APPEND, f"{{{quoted}:1}}".encode()),
+            request("GET /batches?region=eu"),
+            *(
+                request(APPEND, WRITE, f"{name}: Injected")
+                for name in ("Content-Type", "Content-Encoding", "Origin", "Authorization", "Holdfast-Via")
+            ),
+        ]
+        for message in requests:
+            connection = self.connect()
+            connection.send(message)
+            connection.socket.shutdown(socket.SHUT_WR)
+            reply = connection.reply()
+            self.assertNotIn("Injected", str(reply.headers), message)
+            self.assertEqual(connection.rest(), b"", message)
+
+    def test_a_write_is_the_same_on_a_line_of_its_own_and_among_others(self) -> None:
+        self.start()
+        lines = [WRITE[:-1], b'{"key":"\\u00e9","valueHex":"00ff"}', b'{ "key":"k",\t"kind":"delete" }']
+        lines += [b'{"key":"k"}', b'{"key":"\xff","value":"v"}', b'{"key":"k","value":"v"}x', b'{"key":"k","value":"v"']
+        for line in [*lines, *(line + b"\r\n" for line in lines), WRITE[:-1] * 2, WRITE[:-1] + b"\r" + WRITE]:
+            # Leading white space keeps a body off the path for a single write.
+            replies = [self.connect().ask(APPEND, body).status for body in (line, b" " + line)]
+            queued = json.loads(self.connect().ask("GET /batches?region=eu&format=array").body)
+            self.connect().ask("POST /drain?region=eu")
+            contents = [{k: v for k, v in entry.items() if k.startswith(("key", "value", "kind"))} for entry in queued]
+            self.assertEqual(replies[0], replies[1], line)
+            self.assertEqual(contents[: len(contents) // 2], contents[len(contents) // 2 :], line)
+            self.assertEqual(bool(contents), replies[0] == 200, line)
 
     def test_a_wait_ends_when_its_client_hangs_up(self) -> None:
         self.node = self.replica("--deployment", "us,eu")
