@@ -53,7 +53,8 @@ import Testing
         #expect(try compact(store.path)["blocksAfter"] as? Int == 2)
     }
 
-    @Test("compact with a dictionary makes small blocks shorter, both existing and new ones")
+    // With the tests' small journal, a background checkpoint would merge the new blocks at an unpredictable moment.
+    @Test("compact with a dictionary makes small blocks shorter, both existing and new ones", .defaultSettings)
     func dictionary() throws {
         let (store, plain) = (try ToolStore(), try ToolStore())
         for path in [store.path, plain.path] {
