@@ -89,7 +89,7 @@ jobs:
       fail-fast: false
       matrix:
         # 1.1.0, 1.2.0 and 1.3.0.
-        commit: [105b6aee, e2806b5d, 2e01f2d2]
+        commit: [105b6aee, e2806b5d, 731b9c7a]
     steps:
       - uses: actions/checkout@v5
         with:

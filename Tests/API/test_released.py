@@ -72,7 +72,7 @@ CHANGED: list[tuple[str, str]] = [
         'UUID","by":"the tool"},{"event":"resyncNeeded","region":"eu","atMs":"<int>"},{"event":"configured"',
     ),
 ]
-# Steps in which 1.0.0 differs from e1bd97b6, whose recording stands. The changelog has an upgrade step for each reason.
+# Steps in which 1.0.0 differs from e1bd97b6, whose recording stands. Compatibility.md has an upgrade step for each.
 SUPERSEDED = {
     # The node has the exit codes of the tool.
     "status --node 127.0.0.1:1",
