@@ -202,7 +202,7 @@ MUTANTS = [
     (
         "a caller that commits on its own thread never yields",
         STORE + "Write/GroupCommit.swift",
-        "loneTransactionsLeft == 0",
+        "loneTransactionsLeft.load(ordering: .relaxed) == 0",
         "!ON && @",
         "FairnessTests",
     ),

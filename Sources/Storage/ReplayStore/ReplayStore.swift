@@ -346,7 +346,7 @@ package final class ReplayStore: Sendable {
             cancel(call)
         }
         response.others?.resumeCallers()
-        if groupCommit.isYieldDue.load(ordering: .relaxed) { await groupCommit.yieldToOtherTasks() }
+        await groupCommit.yieldIfDue()
         switch response.outcome {
         case .queued(let receipts): return receipts
         case .single(let position, let transaction):
@@ -413,7 +413,7 @@ package final class ReplayStore: Sendable {
                 waiting.resume(returning: error)
             }
         }
-        if groupCommit.isYieldDue.load(ordering: .relaxed) { await groupCommit.yieldToOtherTasks() }
+        await groupCommit.yieldIfDue()
         if let failure { throw failure.at(path) }
         guard case .success(let value) = outcome.withLock({ $0 }) else {
             preconditionFailure("a transaction without a refusal has a value")

@@ -1,7 +1,7 @@
 internal import Dispatch
 internal import HoldfastPlatform
 internal import Logging
-internal import Synchronization
+private import Synchronization
 
 /// Group commit: concurrent calls share one transaction and one sync.
 ///
@@ -12,7 +12,7 @@ internal import Synchronization
 ///
 /// If syncs are fast and the batch is small, the last expected caller to arrive runs the transaction on its own thread,
 /// which saves two thread switches. Otherwise the dedicated writer thread runs it. Such a caller does not suspend, so
-/// it regularly gives way to the tasks that wait for its thread; see ``yieldToOtherTasks()``.
+/// it regularly gives way to the tasks that wait for its thread; see ``yieldIfDue()``.
 ///
 /// The invariant is that at most one transaction runs at a time. A thread can take work only while `isRunning` is
 /// false, and it sets that flag under the same `staged` lock. Appends run in the order of their submission, and a
@@ -30,10 +30,13 @@ final class GroupCommit: Sendable {
     /// Whether the store has run out of space since its last compaction.
     let hasRunOutOfSpace = Lock(false)
     let disk = DiskWatch()
-    /// Whether the caller that has run the last transaction must call ``yieldToOtherTasks()``.
-    ///
-    /// It mirrors ``Staged/isYieldDue``, so that each caller can check it without taking the lock.
-    let isYieldDue = Atomic(false)
+    /// How many more transactions may have a single request before a caller must yield.
+    private let loneTransactionsLeft = Atomic(loneTransactionsMax)
+    /// A caller commits on its own thread only while commits usually take less than half a millisecond, so it usually
+    /// keeps that thread for less than 8 ms.
+    private static let loneTransactionsMax = 16
+
+    private var isYieldDue: Bool { loneTransactionsLeft.load(ordering: .relaxed) == 0 }
 
     /// Stages work for the next transaction; returns an error if the store is closing or poisoned.
     ///
@@ -48,7 +51,7 @@ final class GroupCommit: Sendable {
             guard !staged.isClosing else { return (Self.closed, false, nil) }
             change(&staged)
             staged.add(bytes: bytes)
-            if let work = staged.takeInlineBatch() { return (nil, false, work) }
+            if !isYieldDue, let work = staged.takeInlineBatch() { return (nil, false, work) }
             return (nil, staged.claimWakeup(), nil)
         }
         if wakes { writerWakeup.signal() }
@@ -58,24 +61,27 @@ final class GroupCommit: Sendable {
 
     /// Runs a transaction on the current thread, which is either the writer thread or a caller's.
     func perform(_ work: Batch, isOnCallersThread: Bool) {
+        // A caller that is alone right after a shared transaction has probably just overtaken the other callers.
+        let isShared = work.controls.count + work.appends.count > 1
+        let left = isShared ? 1 : max(0, loneTransactionsLeft.load(ordering: .relaxed) - 1)
+        loneTransactionsLeft.store(left, ordering: .relaxed)
         let next = transactor.withLock { $0?.perform(work, isOnCallersThread: isOnCallersThread) }
         let wakes = staged.withLock { staged in
             staged.transactionFinished(next ?? Transactor.BatchingHints())
-            isYieldDue.store(staged.isYieldDue, ordering: .relaxed)
             return staged.claimWakeup()
         }
         if wakes { writerWakeup.signal() }
     }
 
-    /// Lets the tasks run that wait for the caller's thread.
+    /// Lets other tasks run if a lone caller may have kept its thread from them; call it after each short transaction.
     ///
     /// With only one free thread, as on a single processor, they could otherwise neither run nor submit their calls, so
-    /// each call would take a sync of its own. Until the caller returns from here, their calls go to the writer thread.
-    /// They therefore suspend, and form a batch. If there are no such tasks, no thread switch is needed.
-    func yieldToOtherTasks() async {
-        isYieldDue.store(false, ordering: .relaxed)
+    /// each call would take a sync of its own. While a yield is due, no caller runs a transaction itself, so the other
+    /// tasks suspend, and form a batch for the writer thread. If there are none, that thread is not woken.
+    @inline(__always) func yieldIfDue() async {
+        guard isYieldDue else { return }
         await Task.yield()
-        staged.withLock { $0.callerHasYielded() }
+        loneTransactionsLeft.store(Self.loneTransactionsMax, ordering: .relaxed)
     }
 
     /// Removes an append whose transaction has not begun and returns its waiting task; nil if it is not staged.
@@ -285,22 +291,12 @@ extension GroupCommit {
         /// The number of staged requests when the writer thread last polled; -1 if it has not polled since the last
         /// commit.
         private var countAtLastPoll = -1
-        /// How many more transactions may have a single request before its caller must yield.
-        private var loneTransactionsLeft = loneTransactionsMax
         var isClosing = false
         var hasWriterExited = false
         var poison: HoldfastError?
         var closeWaiters: [CheckedContinuation<Void, Never>] = []
 
         var count: Int { controls.count + appends.count }
-
-        /// Only commits of less than half a millisecond run on a caller's thread, so this many take about 8 ms at most.
-        private static let loneTransactionsMax = 16
-
-        /// Whether a lone caller may have kept its thread for so long that other tasks must get a turn.
-        var isYieldDue: Bool { loneTransactionsLeft == 0 }
-
-        mutating func callerHasYielded() { loneTransactionsLeft = Self.loneTransactionsMax }
 
         /// What the writer thread does next.
         enum Step {
@@ -318,10 +314,10 @@ extension GroupCommit {
         ///
         /// That requires a small batch in which all expected requests have arrived. Otherwise the result is nil.
         mutating func takeInlineBatch() -> Batch? {
-            guard canRunInline, !isRunning, count >= expectedRequests, bytes < AppendCall.inlineBytesMax, !isYieldDue,
-                !WaitingRequests.exist
-            else { return nil }
-            return takeBatch()
+            guard canRunInline, !isRunning, count >= expectedRequests, bytes < AppendCall.inlineBytesMax else {
+                return nil
+            }
+            return WaitingRequests.exist ? nil : takeBatch()
         }
 
         /// Records that a transaction has finished, and sets the batching parameters for the next one.
@@ -384,8 +380,6 @@ extension GroupCommit {
                 }
                 end += 1
             }
-            // A caller that is alone right after a shared transaction has probably just overtaken the other callers.
-            loneTransactionsLeft = count > 1 ? 1 : max(0, loneTransactionsLeft - 1)
             isRunning = true
             let work = Batch(controls: controls, appends: appends.takeFirst(end))
             controls = []
