@@ -23,6 +23,7 @@ enum StatusPage {
             role: nil,
             summary: "Returns a file of the status page.",
             parameters: nil,
+            // The OpenAPI document names the media type without its parameters.
             returns: .other(type: String(type.description.prefix { $0 != ";" }))
         ) { _, _ in
             var response = APIResponse(type: type, bytes)

@@ -18,7 +18,7 @@ package final class AppendCall: Sendable {
         ///
         /// This is the caller's array, because retaining it is cheaper than copying the write.
         case single([OutstandingWrite])
-        /// Writes that are encoded as frames, each of which becomes one block of a queue.
+        /// Writes that are encoded as frames, each of which becomes one block of a queue; an empty append has none.
         case frames([PreparedFrame])
     }
 
@@ -33,8 +33,9 @@ package final class AppendCall: Sendable {
     let turn: AppendRound.Turn?
     /// What to record about the writes if they have been in a queue before; otherwise nil.
     let requeue: Requeue?
-    /// Whether the append has one write for one region, and is neither requeued nor in a wait list.
-    let isSingle: Bool
+    /// Whether ``StoreTransaction/appendSingles(_:from:)`` may queue the append: it has one write for one region, and
+    /// is neither requeued nor in a wait list.
+    let takesFastPath: Bool
     /// An upper bound on the bytes that the call occupies in one queue on disk.
     let storedBytesMax: Int
     let duplicateRule: DuplicateRule
@@ -95,7 +96,7 @@ package final class AppendCall: Sendable {
         self.requeue = requeue
         waitsForCapacity = waits
         duplicateRule = .comparedIfHeld
-        isSingle = writes.count == 1 && regions.count == 1 && turn == nil && requeue == nil
+        takesFastPath = writes.count == 1 && regions.count == 1 && turn == nil && requeue == nil
         storedBytesMax = content.storedBytesMax(rawBytes: writes.rawBytes)
     }
 
@@ -138,7 +139,7 @@ package final class AppendCall: Sendable {
         turn = nil
         requeue = nil
         waitsForCapacity = false
-        isSingle = false
+        takesFastPath = false
         storedBytesMax = content.storedBytesMax(rawBytes: writes.rawBytes)
     }
 

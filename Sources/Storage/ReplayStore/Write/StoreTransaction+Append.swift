@@ -84,7 +84,8 @@ extension StoreTransaction {
     ///
     /// - Returns: The positions of the writes, one for each call.
     mutating func appendSingles(_ calls: [AppendCall], from start: Int) -> Range<UInt64> {
-        guard core.running.hasRoomForAll, calls[start].isSingle, let queue = core.queue(of: calls[start].regions[0])
+        guard core.running.hasRoomForAll, calls[start].takesFastPath,
+            let queue = core.queue(of: calls[start].regions[0])
         else {
             return 0..<0
         }
@@ -95,7 +96,8 @@ extension StoreTransaction {
         var (accepted, bytes) = (0, 0)
         for index in start..<calls.count {
             let call = calls[index]
-            guard call.isSingle, call.regions[0] == queue.region, call.ifEpoch == nil || call.ifEpoch == core.epoch,
+            guard call.takesFastPath, call.regions[0] == queue.region,
+                call.ifEpoch == nil || call.ifEpoch == core.epoch,
                 singles.hasRoom(for: call.writes.rawBytes)
             else { break }
             let numbered: [OutstandingWrite]? =
