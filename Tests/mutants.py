@@ -207,6 +207,13 @@ MUTANTS = [
         "FairnessTests",
     ),
     (
+        "each of several yielding callers may commit alone again",
+        STORE + "Write/GroupCommit.swift",
+        "yieldingTasks.subtract(1, ordering: .relaxed).newValue == 0",
+        "@ || ON",
+        "FairnessTests",
+    ),
+    (
         "a reader adds an older journal to a newer checkpoint",
         STORE + "Write/StoreCatalog.swift",
         "if number == checkpoint { return memtable }",

@@ -1,10 +1,12 @@
 import CoreMetrics
 import Dispatch
-import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import TestSupport
 import Testing
+
+@testable import Holdfast
+@testable import ReplayStore
 
 /// Makes each commit of the writer thread last until the tasks on `queue` have run, as a sync on a real disk would.
 ///
@@ -83,12 +85,17 @@ private final class SlowWriter: MetricsFactory, TimerHandler {
         await controller.close()
     }
 
-    @Test("64 tasks that follow a single caller share their syncs") func batches() async throws {
+    @Test("64 tasks that follow a single caller share their syncs", arguments: [false, true])
+    func batches(allYieldFirst: Bool) async throws {
         let controller = try await usedController()
+        // These transactions never yield, so they leave a yield due. All tasks of a batch find one if a lone transaction
+        // begins before they continue.
+        if allYieldFirst { for _ in 0..<16 { try await controller.store.syncCommits() } }
         let transactions = try await withThrowingTaskGroup(of: [AppendReceipt.Durability].self) { [thread] group in
             queue.suspend()
             for _ in 0..<64 {
                 group.addTask(executorPreference: thread) {
+                    if allYieldFirst { await controller.store.groupCommit.yieldIfDue() }
                     var transactions: [AppendReceipt.Durability] = []
                     for _ in 0..<100 {
                         transactions.append(try await controller.append(key: "k", value: "v", to: "eu").durability)

@@ -35,6 +35,7 @@ final class GroupCommit: Sendable {
     /// A caller commits on its own thread only while commits usually take less than half a millisecond, so it usually
     /// keeps that thread for less than 8 ms.
     private static let loneTransactionsMax = 16
+    private let yieldingTasks = Atomic(0)
 
     private var isYieldDue: Bool { loneTransactionsLeft.load(ordering: .relaxed) == 0 }
 
@@ -80,8 +81,11 @@ final class GroupCommit: Sendable {
     /// tasks suspend, and form a batch for the writer thread. If there are none, that thread is not woken.
     @inline(__always) func yieldIfDue() async {
         guard isYieldDue else { return }
+        yieldingTasks.add(1, ordering: .relaxed)
         await Task.yield()
-        loneTransactionsLeft.store(Self.loneTransactionsMax, ordering: .relaxed)
+        // Several tasks can yield at once. If each renewed the allowance, they would take turns instead of sharing syncs.
+        guard yieldingTasks.subtract(1, ordering: .relaxed).newValue == 0 else { return }
+        _ = loneTransactionsLeft.compareExchange(expected: 0, desired: Self.loneTransactionsMax, ordering: .relaxed)
     }
 
     /// Removes an append whose transaction has not begun and returns its waiting task; nil if it is not staged.
