@@ -139,8 +139,8 @@ struct Disk {
             } else {
                 try name(new, try #require(node, "\(old)"), number)
                 directories[from.parent]?.pending.append((number, .remove(from.name)))
-                if case .directory(let key) = node { movedDirectories[new] = key }
             }
+            if case .directory(let key) = node { movedDirectories[new] = key }
             seen[new] = node
         case .map(let inode):
             let file = try #require(fileOfInode[inode])

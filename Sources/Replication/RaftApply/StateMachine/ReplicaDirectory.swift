@@ -27,6 +27,8 @@ struct ReplicaDirectory: Sendable {
     private static let storePrefix = "store-"
     /// The name prefix of a damaged or diverged store that the replica no longer uses, but keeps for diagnosis.
     private static let setAsidePrefix = "set-aside-"
+    /// The name prefix of a store that is being deleted.
+    private static let discardedPrefix = "holdfast-discarded-"
     /// The prefix of an empty marker file, whose name ends in the number of a store that had diverged.
     private static let wrongPrefix = "wrong-"
 
@@ -128,6 +130,10 @@ struct ReplicaDirectory: Sendable {
     func removeOthers(than name: String, cluster: [UInt8]) {
         try? FileSystem.remove(path + "/" + Self.nextPointer)
         ScratchDirectory.removeAbandoned(in: path)
+        for other in (try? FileSystem.names(in: path)) ?? []
+        where Self.number(in: other, after: Self.discardedPrefix) != nil {
+            if !FileSystem.isLink(storePath(other)) { try? FileSystem.removeTree(storePath(other)) }
+        }
         guard let current = Self.number(in: name, after: Self.storePrefix), let names = try? storeNames() else {
             return
         }
@@ -143,8 +149,12 @@ struct ReplicaDirectory: Sendable {
 
     /// Removes a store that the replica has created; after a failure, the next start tries again.
     func removeStore(_ name: String) {
-        // The data file goes last, so that the store is still recognised if the removal is interrupted.
-        try? FileSystem.removeTree(storePath(name), last: DataFile.name)
+        // After a crash, the rest of a store no longer shows whose it was, so its name must say that it may be deleted.
+        let discarded = path + "/" + Self.discardedPrefix + number(of: name)
+        // A full disk can refuse even the rename, and then needs the space most.
+        let isRenamed = (try? FileSystem.rename(storePath(name), to: discarded)) != nil
+        try? FileSystem.syncDirectory(path)
+        try? FileSystem.removeTree(isRenamed ? discarded : storePath(name), last: DataFile.name)
     }
 
     // MARK: Recording why the replica has stopped
