@@ -190,7 +190,8 @@ struct KillTemplate: Sendable {
         for region in ["eu", "ap"] as [RegionID] {
             let kept = Set(try #require(left[region]).entries.map(\.position))
             let lost = try #require(contents[region]).entries.map(\.position).filter { !kept.contains($0) }
-            try #require(lost.count > 1, "nothing of region \(region) was damaged")
+            // A large value can have a block of its own.
+            try #require(!lost.isEmpty, "nothing of region \(region) was damaged")
             try journal.append([.damaging(region, lost[0]...lost[lost.count - 1])])
         }
     }
