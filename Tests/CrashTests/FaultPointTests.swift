@@ -151,7 +151,12 @@ private struct KillTally {
         )
         #expect(tally.killed > tally.notReached)
         if seed == Length.coveringSeed { #expect(tally.killed > tally.notReached * 4 && tally.calls.old > 0) }
-        #expect(Set(tally.perPoint.keys) == Set(visits.keys), "each point that the work visits is one of a kill")
+        // Whether blocks are merged also depends on timing, so a workload that merges rarely may not do so again.
+        let optional: Set<FaultPoint> = seed == Length.coveringSeed ? [] : [.blocksMerge]
+        #expect(
+            Set(tally.perPoint.keys).subtracting(optional) == Set(visits.keys).subtracting(optional),
+            "each point that the work visits is one of a kill"
+        )
     }
 
     /// Kills at the first visit of a point, in the first life that reaches it.
