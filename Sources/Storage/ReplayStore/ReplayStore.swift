@@ -346,7 +346,7 @@ package final class ReplayStore: Sendable {
             cancel(call)
         }
         response.others?.resumeCallers()
-        await groupCommit.yieldIfDue()
+        if !response.wasShared { await groupCommit.yieldIfDue() }
         switch response.outcome {
         case .queued(let receipts): return receipts
         case .single(let position, let transaction):

@@ -88,8 +88,7 @@ private final class SlowWriter: MetricsFactory, TimerHandler {
     @Test("64 tasks that follow a single caller share their syncs", arguments: [false, true])
     func batches(allYieldFirst: Bool) async throws {
         let controller = try await usedController()
-        // These transactions never yield, so they leave a yield due. All tasks of a batch find one if a lone transaction
-        // begins before they continue.
+        // These transactions never yield, so they leave a yield due, which several tasks can then find at once.
         if allYieldFirst { for _ in 0..<16 { try await controller.store.syncCommits() } }
         let transactions = try await withThrowingTaskGroup(of: [AppendReceipt.Durability].self) { [thread] group in
             queue.suspend()

@@ -74,7 +74,7 @@ final class GroupCommit: Sendable {
         if wakes { writerWakeup.signal() }
     }
 
-    /// Lets other tasks run if a lone caller may have kept its thread from them; call it after each short transaction.
+    /// Lets other tasks run if a lone caller may have kept its thread from them, by committing on that thread.
     ///
     /// With only one free thread, as on a single processor, they could otherwise neither run nor submit their calls, so
     /// each call would take a sync of its own. While a yield is due, no caller runs a transaction itself, so the other
@@ -190,7 +190,7 @@ final class Completions: Sendable {
             let index = next.wrappingAdd(1, ordering: .acquiringAndReleasing).oldValue
             guard index < waiting.count else { return }
             let others = index < Self.helpersMax ? self : nil
-            waiting[index].wake(with: GroupCommit.Completion(outcome: outcomes[index], others: others))
+            waiting[index].wake(with: GroupCommit.Completion(outcome: outcomes[index], others: others, wasShared: true))
         }
     }
 }
@@ -236,6 +236,8 @@ extension GroupCommit {
     struct Completion: Sendable {
         var outcome: Outcome
         var others: Completions?
+        /// Whether the transaction had other appends too, whose callers have had their turn.
+        var wasShared = false
     }
 
     /// The outcome of an append; small, since it is copied several times.
