@@ -80,7 +80,11 @@ private struct Subject {
             #expect(withheld == 0 || !expectsIntactWrites, comment)
             // A recovery from one commit may report such a write as lost instead, if the table `lost` is damaged.
             if expectsIntactWrites, report.isMixed, pages.allSatisfy({ $0.file == DataFile.name }) {
-                #expect(missing.isDisjoint(with: map.journalledWrites), comment)
+                // The entry from which a dead letter was made is no copy of that dead letter.
+                let copied = map.journalledWrites.filter { original[$0]?.isDead != true }.union(
+                    map.journalledDeadLetters
+                )
+                #expect(missing.isDisjoint(with: copied), comment)
             }
             try await deliver(new, contents, comment)
         }

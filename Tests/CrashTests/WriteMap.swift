@@ -23,6 +23,8 @@ struct WriteMap {
     private(set) var pages: [FilePage] = []
     private(set) var freePages: [FilePage] = []
     private(set) var writes: [FilePage: Set<Slot>] = [:]
+    /// The dead letters whose own rows are in the journal.
+    private(set) var journalledDeadLetters: Set<Slot> = []
     /// The kinds of change in the journal.
     private(set) var changeKinds: Set<RowChange.Kind> = []
 
@@ -100,7 +102,9 @@ struct WriteMap {
             _ = try RowChange.read(content.span) { changes.append($0) }
             changeKinds.formUnion(changes.map(\.kind))
             for change in changes where !change.value.isEmpty {
-                add(try Self.slots(change.table, key: change.key, value: change.value), to: record.pages, of: name)
+                let slots = try Self.slots(change.table, key: change.key, value: change.value)
+                add(slots, to: record.pages, of: name)
+                if case .dead = change.table { journalledDeadLetters.formUnion(slots) }
             }
         }
     }
