@@ -11,8 +11,8 @@ private import Synchronization
 /// because they usually submit again at once; ``Staged/nextWriterStep()`` has the rule.
 ///
 /// If syncs are fast and the batch is small, the last expected caller to arrive runs the transaction on its own thread,
-/// which saves two thread switches. Otherwise the dedicated writer thread runs it. Such a caller does not suspend, so
-/// it regularly gives way to the tasks that wait for its thread; see ``yieldIfDue()``.
+/// which saves two thread switches. Such a caller does not suspend, so it regularly yields to the tasks that wait for
+/// its thread; see ``yieldIfDue()``. All other transactions run on the dedicated writer thread.
 ///
 /// The invariant is that at most one transaction runs at a time. A thread can take work only while `isRunning` is
 /// false, and it sets that flag under the same `staged` lock. Appends run in the order of their submission, and a
