@@ -84,7 +84,7 @@ struct Recover: ParsableCommand, Interruptible {
         let kind = report.backedUp == nil ? "store" : "backup"
         try printLine("\(verdict): \(to) is a new \(kind), synced and verified, with the identity \(report.store)")
         let damaged = report.damagedPairs > 0 ? "; \(report.damagedPairs) rows in them are damaged" : ""
-        try printLine("\(report.leaves) leaf pages were read\(damaged)")
+        try printLine("\(counted(report.leaves, "leaf page was", "leaf pages were")) read\(damaged)")
         try printLine(
             if: report.journalRecords > 0,
             "\(counted(UInt64(report.journalRecords), "record")) of the journal had newer changes than the data file"

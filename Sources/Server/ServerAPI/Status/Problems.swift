@@ -263,12 +263,13 @@ extension ClusterStatus {
     private func deliveryProblem(_ region: Region, _ address: String) -> Problem? {
         let query = "?region=\(region.region)"
         guard let failure = region.delivery?.failure else { return nil }
+        let queued = region.entries == 1 ? "1 write queued" : "\(region.entries) writes queued"
         guard failure.reason == "refused" else {
             return Problem(
                 .sendsFail,
                 text:
                     """
-                    Delivery to \(region.region) is failing, with \(region.entries) writes queued: \
+                    Delivery to \(region.region) is failing, with \(queued): \
                     \(failure.message). It is retried until it succeeds.
                     """,
                 advice: "check the receiver of \(region.region)"
@@ -284,7 +285,7 @@ extension ClusterStatus {
                 .sendsFail,
                 text:
                     """
-                    \(region.region) cannot apply \(positionsText(failure)), with \(region.entries) writes queued: \
+                    \(region.region) cannot apply \(positionsText(failure)), with \(queued): \
                     \(failure.message). Delivery is retried until it succeeds.
                     """,
                 advice: "check the program and the database of \(region.region)"
@@ -295,8 +296,8 @@ extension ClusterStatus {
             .sendsFail,
             text:
                 """
-                \(region.region) refuses \(positionsText(failure))\(identity), with \(region.entries) writes \
-                queued: \(failure.message). Repair the receiver, or set the write aside as a dead letter:
+                \(region.region) refuses \(positionsText(failure))\(identity), with \(queued): \
+                \(failure.message). Repair the receiver, or set the write aside as a dead letter:
                 """,
             next: "curl -d \(settings) \(shellQuoted(address + "/replay" + query))"
         )
