@@ -49,7 +49,7 @@ func demonstrate(t cluster.Reporter) {
 	d.Kill(old)
 	killed := time.Now()
 	d.Cut(nil)
-	fmt.Printf("Killed all of %s with SIGKILL. Its %d or more unshipped writes include colour=red and size=large.\n",
+	fmt.Printf("Killed region %s with SIGKILL. Its %d or more unshipped writes include colour=red and size=large.\n",
 		old.Name, unshipped)
 
 	successor := d.AwaitSuccessor(old)
@@ -70,7 +70,7 @@ func demonstrate(t cluster.Reporter) {
 
 	d.SwitchOver(old)
 	during[old].Advance(20)
-	fmt.Printf("A switchover under load has made %s the primary again, in epoch %d.\n", old.Name, d.Health().Epoch)
+	fmt.Printf("A switchover under load has made region %s the primary again, in epoch %d.\n", old.Name, d.Health().Epoch)
 
 	values := d.Verify(before, during.Stop())
 	if values["colour"] != "blue" || values["size"] != "large" {
