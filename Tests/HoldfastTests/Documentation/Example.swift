@@ -10,8 +10,6 @@ struct Example: Sendable, CustomTestStringConvertible {
     var file: String
     /// Where it is compiled.
     var source = "Examples.swift"
-    /// Which Swift block of the file it is, counted from 1; by default, the number in its name.
-    var blockNumber: Int?
     var run: @Sendable (String) async throws -> Void
 
     var testDescription: String { name }
@@ -43,7 +41,7 @@ struct Example: Sendable, CustomTestStringConvertible {
             $0.components(separatedBy: "```").first
         }
         .filter { !$0.hasPrefix(".package") }
-        let number = try #require(blockNumber ?? Int(name.drop { !$0.isNumber }))
+        let number = try #require(Int(name.drop { !$0.isNumber }))
         let lines = blocks[number - 1].components(separatedBy: "\n").dropLast()
         return Array(lines.drop { $0.hasPrefix("import ") || $0.isEmpty })
     }
