@@ -23,7 +23,7 @@ GOLDEN = pathlib.Path(__file__).with_name("released")
 VARYING = re.compile(
     r"(?i).*(AtMs|nowMs|beforeMs|oldestMs|silen(t|ce)Ms|agoMs|SeenMs|createdMs|UpMs|timeMs|index|digest|uuid|bytes.*"
     r"|seconds|storeId|lastTransaction|checksum|sha256|lag|movedMs|TickMs|chain|redelivered|openedBy|madeMs|elapsedMs"
-    r"|pendingMs|slowOperations|slowMs|calmMs|failingMs|isObserved|applied)"
+    r"|pendingMs|slowOperations|slowMs|calmMs|failingMs|isObserved|applied|durable)"
 )
 TOOL_ADVICE = "'holdfast replay' delivers a queue, and 'holdfast region limits' changes the limits."
 PARKING_ADVICE = (
@@ -145,7 +145,7 @@ remove {"action":"drop","region":"eu","queue":2,"positions":[[8,8]]} | remove {"
 configure {"remove":["ap"]} | configure {"remove":["ap"],"force":true} | ack {"region":"eu","through":9}
 clear-resync {"region":"eu"} | wal-start | wal-verify
 wal-append {"region":"us","log":1,"base":{"index":0,"tag":0},"fence":0,"raisesFence":true}
-wal-reset | wal-skip {"region":"eu"} | wal-stop
+wal-reset | wal-skip {"region":"eu"} | wal-stop | metrics
 """
 
 SUBCOMMANDS = """
