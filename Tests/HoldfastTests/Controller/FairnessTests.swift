@@ -88,12 +88,11 @@ private final class SlowWriter: MetricsFactory, TimerHandler {
     @Test("64 tasks that follow a single caller share their syncs", arguments: [false, true])
     func batches(allYieldFirst: Bool) async throws {
         let controller = try await usedController()
-        // These transactions never yield, so they leave a yield due, which several tasks can then find at once.
-        if allYieldFirst { for _ in 0..<16 { try await controller.store.syncCommits() } }
         let transactions = try await withThrowingTaskGroup(of: [AppendReceipt.Durability].self) { [thread] group in
             queue.suspend()
             for _ in 0..<64 {
                 group.addTask(executorPreference: thread) {
+                    // The first task commits alone until its yield is due, so all other tasks find one due as well.
                     if allYieldFirst { await controller.store.groupCommit.yieldIfDue() }
                     var transactions: [AppendReceipt.Durability] = []
                     for _ in 0..<100 {
