@@ -11,7 +11,7 @@ private import Synchronization
 /// because they usually submit again at once; ``Staged/nextWriterStep()`` has the rule.
 ///
 /// If syncs are fast and the batch is small, the last expected caller to arrive runs the transaction on its own thread,
-/// which saves two thread switches. Such a caller does not suspend, so it regularly yields to the tasks that wait for
+/// which saves two context switches. Such a caller does not suspend, so it regularly yields to the tasks that wait for
 /// its thread; see ``yieldIfDue()``. All other transactions run on the dedicated writer thread.
 ///
 /// The invariant is that at most one transaction runs at a time. A thread can take work only while `isRunning` is
@@ -74,7 +74,7 @@ final class GroupCommit: Sendable {
         if wakes { writerWakeup.signal() }
     }
 
-    /// Lets other tasks run if a lone caller may have kept its thread from them, by committing on that thread.
+    /// Yields if a caller has been committing alone on its own thread, which can starve other tasks.
     ///
     /// With only one free thread, as on a single processor, they could otherwise neither run nor submit their calls, so
     /// each call would take a sync of its own. While a yield is due, no caller runs a transaction itself, so the other
@@ -236,7 +236,7 @@ extension GroupCommit {
     struct Completion: Sendable {
         var outcome: Outcome
         var others: Completions?
-        /// Whether the transaction had other appends too, whose callers have had their turn.
+        /// Whether other appends shared the transaction, in which case the caller need not yield to their tasks.
         var wasShared = false
     }
 
