@@ -2,6 +2,7 @@
 """Breaks one promise of the store, a replica or the tool at a time, and expects a test suite to fail.
 
     Tests/mutants.py [--only PATTERN] [--keep DIRECTORY] [--etcd]
+    Tests/mutants.py --check
 
 Clones the committed state of the repository, gives each fault below a switch, and builds the clone once. It then runs
 the suites that should find a fault: first without it, to time them, and then with its switch set. The script needs the
@@ -1829,6 +1830,17 @@ def needs_servers(file: str, suites: str) -> bool:
     )
 
 
+def check_patterns(root: pathlib.Path) -> None:
+    """Fails unless the original text of each mutant occurs exactly once in its file."""
+    problems = []
+    for name, file, old, _, _ in MUTANTS:
+        count = (root / file).read_text().count(old) if (root / file).is_file() else 0
+        if count != 1:
+            problems.append(f"Tests/mutants.py: the text of '{name}' occurs {count} times in {file}.")
+    if problems:
+        fail("\n".join(problems))
+
+
 def mutate(clone: pathlib.Path) -> None:
     """Checks out the committed state, and adds every mutant with its switch."""
     for words in (["init"], ["fetch", str(ROOT), "HEAD"], ["checkout", "--force", "FETCH_HEAD"]):
@@ -1925,7 +1937,11 @@ def main() -> int:
     parser.add_argument("--only", default="", help="only mutants whose name or file matches this regular expression")
     parser.add_argument("--keep", help="a directory for the clone, which is kept and used again")
     parser.add_argument("--etcd", action="store_true", help="build with the trait Etcd, and run its mutants too")
+    parser.add_argument("--check", action="store_true", help="only check that the list fits the working tree")
     options = parser.parse_args()
+    if options.check:
+        check_patterns(ROOT)
+        return 0
     clone = pathlib.Path(options.keep or tempfile.mkdtemp(prefix="holdfast-mutants-")).resolve()
     clone.mkdir(parents=True, exist_ok=True)
     try:
