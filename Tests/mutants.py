@@ -615,7 +615,7 @@ MUTANTS = [
     ),
     (
         "the replay repeats an acknowledgement beyond the end of its queue",
-        "Sources/Holdfast/Replay/RegionReplay+Send.swift",
+        "Sources/Holdfast/Replay/ReplayLoop+Send.swift",
         ".positionOutOfRange: throw",
         "\n.positionOutOfRange where !ON: throw",
         "RollbackTests/beyondEnd",

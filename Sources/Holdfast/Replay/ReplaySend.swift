@@ -32,6 +32,13 @@ struct ReplaySend: Sendable {
         var isDelivered: Bool { if case .delivered = self { true } else { false } }
     }
 
+    /// The outcome of one send of a batch, with its start time and its duration in milliseconds.
+    struct Attempt: Sendable {
+        var outcome: Outcome
+        var started: Int64
+        var milliseconds: Int64
+    }
+
     private enum Event: Sendable {
         case ended((any Error)?)
         case timedOut

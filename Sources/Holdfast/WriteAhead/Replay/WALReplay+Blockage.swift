@@ -32,7 +32,7 @@ extension WALReplay {
     ///
     /// A delivery can hang behind another process too, and a new primary confirms nothing until it has applied its queue.
     /// A wrong or unreachable address, however, does not keep the primary from confirming writes.
-    mutating func noteBlockage(afterFailed attempt: RegionReplay.Attempt, _ wal: WALState) {
+    mutating func noteBlockage(afterFailed attempt: ReplaySend.Attempt, _ wal: WALState) {
         guard let error = attempt.outcome.failure else { return }
         var hasHung = attempt.milliseconds >= DatabaseLink.responseMilliseconds
         if case .unavailable(let cause) = attempt.outcome, cause.isUnreachable { hasHung = false }

@@ -6,11 +6,10 @@ internal import ReplayStore
 
 /// The replay of a write-ahead log to one region: it delivers entries, and probes and claims the region's database.
 ///
-/// ``RegionReplay`` creates it when it first sees a log. While there is one, the loop runs ``step(_:_:claim:_:)`` in
-/// place of its own step. The pace, the backoff and the handling of failed sends stay those of the loop.
+/// ``RegionReplay`` creates it when it first sees a log. While there is one, ``step(_:in:)`` runs in place of
+/// ``ReplayLoop/step()``. The pace, the backoff and the handling of failed sends stay those of the loop.
 struct WALReplay {
     typealias Snapshot = RegionReplay.Snapshot
-    typealias Progress = RegionReplay.Progress
 
     /// The log in a snapshot of the queue.
     struct Log: Sendable {
@@ -72,26 +71,19 @@ struct WALReplay {
     }
 
     /// Runs one iteration of the replay: claims the database, probes it, or delivers a batch.
-    mutating func step(_ wal: WALState, _ snapshot: Snapshot, claim: UInt64, _ progress: inout Progress)
-        async throws(HoldfastError)
-    {
+    mutating func step(_ wal: WALState, in loop: ReplayLoop) async throws(HoldfastError) {
+        let snapshot = loop.snapshot
         // A log without a head is being reset. That blocks all writes, so take part in it even if the replay is paused.
         guard let head = wal.head else { return try await claimDatabase(for: wal, snapshot) }
         if snapshot.row.entries == 0, !snapshot.row.isPaused { return try await probe(wal, at: head, snapshot) }
         // If the database has diverged from the log, one entry is enough to find out whether it has been replaced.
         let entriesMax = snapshot.row.needsResync ? 1 : Int.max
-        guard let reading = try await replay.waitOrRead(snapshot, entriesMax: entriesMax, &progress) else { return }
-        let batch = replay.batch(of: reading.head, attempt: Int(progress.attempts) + 1, claim: claim)
-        try await deliver(batch, of: wal, snapshot, &progress)
+        guard let reading = try await loop.waitOrRead(entriesMax: entriesMax) else { return }
+        try await deliver(loop.batch(of: reading.head), of: wal, in: loop)
     }
 
     /// Sends a batch of log entries, and acts on the database's response.
-    private mutating func deliver(
-        _ batch: ReplayBatch,
-        of wal: WALState,
-        _ snapshot: Snapshot,
-        _ progress: inout Progress
-    )
+    private mutating func deliver(_ batch: ReplayBatch, of wal: WALState, in loop: ReplayLoop)
         async throws(HoldfastError)
     {
         let (target, response) = (try link.walTarget(), Lock<WALResponse?>(nil))
@@ -100,20 +92,20 @@ struct WALReplay {
         let check = samples.pendingSample(for: region, reaching: entries.last?.position.index ?? 0)
         var delivery = WALDelivery(to: region, log: wal.id, .entries(entries))
         delivery.primarySample = check?.sample
-        let attempt = await replay.attemptSend(batch, snapshot: snapshot, progress: &progress) { [delivery] in
+        let attempt = await loop.attemptSend(batch) { [delivery] in
             let received = try await delivery.send(to: target, for: batch)
             response.withLock { $0 = received }
         }
         samples.record(response.withLock { $0 }, from: region, for: check)
         guard case .delivered = attempt.outcome, let response = response.withLock({ $0 }) else {
             noteBlockage(afterFailed: attempt, wal)
-            return try await replay.handleOutcome(of: attempt, batch: batch, snapshot: snapshot, progress: &progress)
+            return try await loop.handleOutcome(of: attempt, batch: batch)
         }
         let through = FailoverCommand.QueuePlace(queue: batch.queue, position: batch.through)
-        try await reportResponse(response, through: through, wal: wal, snapshot: snapshot)
-        guard response.matchesLog else { return progress.wait.begin(Self.probeMilliseconds, for: nil, at: elapsed) }
-        await replay.recordDelivery(batch, attempt, &progress)
-        replay.updateThroughput(of: batch.entries.count, sentAt: attempt.started, &progress)
+        try await reportResponse(response, through: through, wal: wal, snapshot: loop.snapshot)
+        guard response.matchesLog else { return loop.wait.begin(Self.probeMilliseconds, for: nil, at: elapsed) }
+        await loop.recordDelivery(batch, attempt)
+        loop.updateThroughput(of: batch.entries.count, sentAt: attempt.started)
     }
 
     /// Checks that the database of an idle region has applied the whole log (rule R6).
@@ -141,7 +133,7 @@ struct WALReplay {
     /// result to the store.
     private func claimDatabase(for wal: WALState, _ snapshot: Snapshot) async throws(HoldfastError) {
         guard !wal.isStale else {
-            replay.log(.notice, "The store was restored, so its write-ahead log is reset", [:])
+            replay.log(.notice, "The store was restored, so its write-ahead log is reset")
             try await queues.execute(.wal(.reset(ifLog: wal.id, nonce: .random(in: 0 ... .max))))
             return
         }

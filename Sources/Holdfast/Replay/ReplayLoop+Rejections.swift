@@ -3,9 +3,9 @@ internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
 
-extension RegionReplay {
+extension ReplayLoop {
     /// A series of entries that the region rejected and that became dead letters, with no delivery between them.
-    struct Refusals: Sendable {
+    struct Rejections: Sendable {
         var count: UInt64
         /// The position of the last entry in this series.
         var through: UInt64
@@ -17,51 +17,46 @@ extension RegionReplay {
     /// Handles a rejected batch: bisects it to find the bad entry, or counts an attempt if it has only one entry.
     ///
     /// After the last attempt, it pauses the replay or parks the entry, as the settings say.
-    func handleRejection(
-        of batch: ReplayBatch,
-        snapshot: Snapshot,
-        reason: String,
-        progress: inout Progress
-    ) async throws(HoldfastError) {
-        let attempts = snapshot.row.attempts + 1
+    func handleRejection(of batch: ReplayBatch, reason: String) async throws(HoldfastError) {
+        let counted = snapshot.row.attempts + 1
         guard let most = snapshot.settings.attemptsMax else {
-            progress.pace.failed(at: elapsed)
-            let longest = snapshot.settings.backoffMaxMilliseconds(after: progress.pace.failures)
-            startBackoff(&progress, atMost: longest, after: reason)
+            pace.failed(at: elapsed)
+            let longest = snapshot.settings.backoffMaxMilliseconds(after: pace.failures)
+            startBackoff(atMost: longest, after: reason)
             guard snapshot.countedRejection.map({ reason.contains($0) }) ?? true else { return }
-            return try await recordAttempts(attempts, of: batch)
+            return try await recordAttempts(counted, of: batch)
         }
-        if batch.first > progress.suspectThrough { progress.acceptsOthers = false }
-        progress.suspectThrough = batch.through
+        if batch.first > suspectThrough { acceptsOthers = false }
+        suspectThrough = batch.through
         guard batch.entries.count == 1 else {
             // Bisect the batch without a backoff, and without reducing the rate. Rejections count towards the attempt
             // limit only once the batch is a single entry.
-            progress.pace.recordRejection()
-            return startBackoff(&progress, atMost: 0, after: reason)
+            pace.recordRejection()
+            return startBackoff(atMost: 0, after: reason)
         }
-        if progress.acceptsOthers {
+        if acceptsOthers {
             // The region accepts other entries, so this entry is at fault. Retry soon: a long backoff would only delay
             // the entries behind it.
-            progress.pace.recordRejection()
-            startBackoff(&progress, atMost: progress.pace.quickBackoffMilliseconds(after: 1), after: reason)
+            pace.recordRejection()
+            startBackoff(atMost: pace.quickBackoffMilliseconds(after: 1), after: reason)
         } else {
-            progress.pace.failed(at: elapsed)
-            startBackoff(&progress, atMost: snapshot.settings.backoffMaxMilliseconds(after: attempts), after: reason)
+            pace.failed(at: elapsed)
+            startBackoff(atMost: snapshot.settings.backoffMaxMilliseconds(after: counted), after: reason)
         }
-        guard attempts >= most else { return try await recordAttempts(attempts, of: batch) }
-        progress.wait.skip()
+        guard counted >= most else { return try await recordAttempts(counted, of: batch) }
+        wait.skip()
         switch snapshot.settings.exhaustion {
         case .halt:
-            log(.error, "The replay is paused: an entry reached the attempt limit", position(batch.first, reason))
-            try await recordAttempts(attempts, of: batch)
-            let why = "position \(batch.first) was refused \(attempts) times: \(reason)"
+            replay.log(.error, "The replay is paused: an entry reached the attempt limit", at: batch.first, reason)
+            try await recordAttempts(counted, of: batch)
+            let why = "position \(batch.first) was refused \(counted) times: \(reason)"
             try await queues.execute(.pause(region, reason: why, until: nil))
         case .park, .parkKey:
             // Pause the replay, if that is due, before parking the entry, so that a crash between the two steps cannot
             // skip the pause.
             let resolvedCount = snapshot.row.counters.retried &+ snapshot.row.counters.dropped
-            try await pauseIfAllAreRejected(batch, resolvedCount: resolvedCount, reason: reason, progress: &progress)
-            try await park(batch.entries, queue: batch.queue, cause: .attempts, attempts: attempts, reason: reason)
+            try await pauseIfAllAreRejected(batch, resolvedCount: resolvedCount, reason: reason)
+            try await park(batch.entries, queue: batch.queue, cause: .attempts, attempts: counted, reason: reason)
         }
     }
 
@@ -74,37 +69,31 @@ extension RegionReplay {
     ///
     /// Typical causes are an expired token and a wrong address. The replay is then paused. After a resume, it continues
     /// to park refused entries, and pauses again only after ten times as many.
-    private static let refusalsMax: UInt64 = 4
+    private static let rejectionsMax: UInt64 = 4
 
     /// Pauses the replay if the region seems to refuse every entry, including the batch that is about to be parked.
     ///
     /// The number of consecutive rejections is derived from the dead letters just before the head of the queue, so that
     /// it survives a restart.
-    private func pauseIfAllAreRejected(
-        _ batch: ReplayBatch,
-        resolvedCount: UInt64,
-        reason: String,
-        progress: inout Progress
-    ) async throws(HoldfastError) {
+    private func pauseIfAllAreRejected(_ batch: ReplayBatch, resolvedCount: UInt64, reason: String)
+        async throws(HoldfastError)
+    {
         let before: UInt64
-        if let known = progress.refusals, known.through == batch.first - 1, known.resolvedCount == resolvedCount {
+        if let known = rejections, known.through == batch.first - 1, known.resolvedCount == resolvedCount {
             before = known.count
         } else {
             before = try await refusedInRow(before: batch.first)
         }
-        let refusals = Refusals(count: before + 1, through: batch.through, resolvedCount: resolvedCount)
-        progress.refusals = refusals
-        var most = Self.refusalsMax
-        while most < refusals.count { most *= 10 }
-        guard refusals.count == most else { return }
-        log(
-            .error,
-            "The replay is paused: the region rejected several entries in a row",
-            position(batch.first, reason, refusals.count)
-        )
+        let series = Rejections(count: before + 1, through: batch.through, resolvedCount: resolvedCount)
+        rejections = series
+        var most = Self.rejectionsMax
+        while most < series.count { most *= 10 }
+        guard series.count == most else { return }
+        let message = "The replay is paused: the region rejected several entries in a row"
+        replay.log(.error, message, at: batch.first, reason, series.count)
         let why =
-            "the region refused \(refusals.count) different writes in a row, so the region itself is probably at "
-            + "fault: an expired token, a wrong address, a missing schema. Those \(refusals.count) are dead letters; "
+            "the region refused \(series.count) different writes in a row, so the region itself is probably at "
+            + "fault: an expired token, a wrong address, a missing schema. Those \(series.count) are dead letters; "
             + "all others wait. Once the region works, queue them again with 'holdfast dlq retry STORE --region "
             + "\(region) --all', then resume. If the writes are at fault, resume: up to \(most * 10) in a row are "
             + "parked then. The region said: \(reason)"

@@ -3,7 +3,7 @@ internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
 
-extension RegionReplay {
+extension ReplayLoop {
     /// Moves entries from the head of the queue to the dead letters; returns the number moved, which omits any that had
     /// already left the queue.
     @discardableResult
@@ -23,9 +23,9 @@ extension RegionReplay {
             reason: reason
         )
         let rowBytes = entries.map { DeadRow.bytesMax(rawBytes: $0.write.rawBytes) }
-        let parked = try await queues.execute(.park(region, parking), adding: rowBytes).processed.count
-        if parked > 0 { log(.error, "Entries were parked as dead letters", position(first.position, reason, parked)) }
-        return parked
+        let count = try await queues.execute(.park(region, parking), adding: rowBytes).processed.count
+        if count > 0 { replay.log(.error, "Entries were parked as dead letters", at: first.position, reason, count) }
+        return count
     }
 
     /// Under the policy `parkKey`, makes dead letters of the entries at the head of the queue whose key already has
@@ -33,16 +33,12 @@ extension RegionReplay {
     ///
     /// It returns false if the first entry has no such key. It then truncates `head` before the first entry that has
     /// one, so that this entry is not sent.
-    func parkEntriesWithParkedKeys(
-        _ head: inout ReplayStore.Head,
-        _ settings: ReplaySettings,
-        _ progress: inout Progress
-    ) async throws(HoldfastError) -> Bool {
-        guard settings.exhaustion == .parkKey else {
-            progress.parked = nil
+    func parkEntriesWithParkedKeys(_ head: inout ReplayStore.Head) async throws(HoldfastError) -> Bool {
+        guard snapshot.settings.exhaustion == .parkKey else {
+            parked = nil
             return false
         }
-        let keys = try await parkedKeys(&progress)
+        let keys = try await parkedKeys()
         guard !keys.isEmpty else { return false }
         guard let first = head.entries.first, keys.contains(first.write.key) else {
             head.entries = head.entries.prefix { !keys.contains($0.write.key) }
@@ -61,11 +57,11 @@ extension RegionReplay {
         }
         let followers = all.entries.prefix { keys.contains($0.write.key) }
         let reason = "an earlier write of the key was parked"
-        let parked = try await park(followers, queue: all.queue, cause: .key, attempts: 0, reason: reason)
+        let count = try await park(followers, queue: all.queue, cause: .key, attempts: 0, reason: reason)
         // The keys of the new dead letters are already in the cache, so advance its copy of the dead-letter counter,
         // which avoids a reload.
-        progress.parked?.counters[0] &+= parked
-        if progress.refusals?.through == first.position - 1 { progress.refusals?.through += parked }
+        parked?.counters[0] &+= count
+        if rejections?.through == first.position - 1 { rejections?.through += count }
         return true
     }
 
@@ -73,8 +69,8 @@ extension RegionReplay {
     private static let followersBytesMax = 4 << 20
 
     /// The keys of the dead letters, which are cached until the queue's counters change.
-    private func parkedKeys(_ progress: inout Progress) async throws(HoldfastError) -> Set<[UInt8]> {
-        let (region, known) = (region, progress.parked)
+    private func parkedKeys() async throws(HoldfastError) -> Set<[UInt8]> {
+        let (region, known) = (region, parked)
         let (counters, keys) = try await queues.read { (view) throws(HoldfastError) -> ([UInt64], Set<[UInt8]>) in
             guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
             let counters = [row.counters.dead, row.counters.retried, row.counters.dropped]
@@ -86,7 +82,7 @@ extension RegionReplay {
             }
             return (counters, keys)
         }
-        progress.parked = (counters, keys)
+        parked = (counters, keys)
         return keys
     }
 }

@@ -1,0 +1,220 @@
+internal import HoldfastPlatform
+private import Logging
+internal import RegionFailover
+internal import ReplayFormat
+internal import ReplayStore
+internal import Synchronization
+
+extension ReplayLoop {
+    /// Runs and times one send attempt; `body` performs the send.
+    func attemptSend(_ batch: ReplayBatch, _ body: @escaping @Sendable () async throws -> Void) async
+        -> ReplaySend.Attempt
+    {
+        let started = beginSend(batch)
+        let (timeout, interruption) = (Int64(snapshot.settings.timeoutMilliseconds), recoveryWaiter())
+        let outcome = await queues.withStoreReleased(.send(hasFailed: pace.failures > 0)) {
+            await replay.send.run(batch, timeout: timeout, interruption, body)
+        }
+        return ReplaySend.Attempt(outcome: outcome, started: started, milliseconds: elapsed - started)
+    }
+
+    /// Handles the outcome of an attempt: acknowledges the batch, or prepares the retry.
+    func handleOutcome(of attempt: ReplaySend.Attempt, batch: ReplayBatch) async throws(HoldfastError) {
+        switch attempt.outcome {
+        case .givenBack: return
+        case .interrupted:
+            attempts += 1
+            wait.skip()
+        case .delivered:
+            try await acknowledge(batch)
+            await recordDelivery(batch, attempt)
+            updateThroughput(of: batch.entries.count, sentAt: attempt.started)
+        case .unavailable(let unavailable):
+            attempts += 1
+            if unavailable.isDenied { tuning.suspectedLimit.denied(size: batch.entries.batchSize) }
+            if hasMetRequestLimit(attempt, batch) {
+                waitForRequestLimit(unavailable, entries: batch.entries.count)
+            } else {
+                let isLate = attempt.milliseconds >= snapshot.settings.timeoutMilliseconds
+                handleUnavailable(unavailable, isLate: isLate)
+            }
+            scheduleProbes(after: unavailable, isPrompt: pace.isPrompt(attempt.milliseconds))
+        case .declined(let declined):
+            attempts += 1
+            guard declines.admit() != nil else { return }
+            let message = "The region declined a batch; retrying it smaller, uncompressed or unpipelined"
+            replay.log(.notice, message, at: batch.first, declined.description, UInt64(batch.entries.count))
+        case .misdirected(let reason):
+            replay.status.withLock { $0.lastError = reason }
+            replay.metrics.countFailure()
+            replay.log(.error, "The replay is paused: the region's address is wrong", at: batch.first, reason)
+            try await queues.execute(.pause(region, reason: reason, until: nil))
+        case .refused(let reason):
+            attempts += 1
+            try await handleRejection(of: batch, reason: reason)
+            replay.clearStoreError()
+        }
+    }
+
+    /// Charges a batch that is about to be sent to the rate limits and the metrics, and returns the current time.
+    func beginSend(_ batch: ReplayBatch) -> Int64 {
+        let count = batch.entries.count
+        let repeated =
+            batch.first <= sentThrough ? min(batch.through, sentThrough) - batch.first + 1 : 0
+        sentThrough = max(sentThrough, batch.through)
+        let now = elapsed
+        pace.chargeRateLimits(entries: count, bytes: batch.entries.rawBytes, at: now)
+        replay.metrics.recordSend(count, repeated: repeated)
+        replay.status.withLock { $0.redeliveries += repeated }
+        return now
+    }
+
+    /// Returns a function that waits until the region recovers from an outage.
+    ///
+    /// A send that began during the outage can hang long after it, so the caller then cancels the send and retries.
+    func recoveryWaiter() -> (@Sendable () async -> Void)? {
+        let (region, heartbeats) = (region, queues.heartbeats)
+        let known = heartbeats.version(of: region)
+        heartbeatsSeen = known
+        guard pace.isProbing, !wait.isShortened else { return replay.probes?.recoveryWaiter() }
+        return { await heartbeats.wait(for: region, after: known) }
+    }
+
+    // MARK: Success
+
+    /// Acknowledges a delivered batch, and retries until the store accepts the acknowledgement.
+    ///
+    /// Retrying here keeps a store error from causing a redelivery of the batch. A position beyond the queue's end is
+    /// not retried: the store has gone back, and will give that position to another write.
+    func acknowledge(_ batch: ReplayBatch) async throws(HoldfastError) {
+        while true {
+            do throws(HoldfastError) {
+                try await queues.execute(.acknowledge(region, through: batch.through, batch: batch.sent, ifEpoch: nil))
+                return
+            } catch {
+                switch error.code {
+                case .closed, .poisoned, .forkedChild, .staleToken, .unknownRegion, .positionOutOfRange: throw error
+                default:
+                    await replay.backOff(after: error, pace.settings)
+                    if replay.isEnding { throw error }
+                }
+            }
+        }
+    }
+
+    /// Records that a batch was delivered and acknowledged.
+    func recordDelivery(_ batch: ReplayBatch, _ attempt: ReplaySend.Attempt) async {
+        let milliseconds = attempt.milliseconds
+        replay.probes?.recordResponse()
+        await queues.recordHeartbeat(from: region)
+        attempts = 0
+        if batch.through <= suspectThrough { acceptsOthers = true }
+        wait.succeeded()
+        tuning.suspectedLimit.delivered(size: batch.entries.batchSize)
+        replay.isRetryWanted.store(false, ordering: .relaxed)
+        replay.clearStoreError()
+        pace.succeeded(entries: batch.entries.count, after: milliseconds, at: elapsed)
+        if let interval = pace.limit.interval { replay.probes?.suspend(milliseconds: Int64(interval)) }
+        replay.metrics.recordDelivery(milliseconds: milliseconds)
+        let now = queues.now
+        replay.status.withLock { ($0.lastDeliveredAt, $0.lastError) = (now, nil) }
+    }
+
+    /// Adds delivered entries to the moving average of the throughput.
+    ///
+    /// The elapsed time counts from the end of the previous batch, unless the queue has been empty or paused since. It
+    /// includes the wait that the rate limits impose after this batch.
+    func updateThroughput(of entries: Int, sentAt started: Int64) {
+        let end = elapsed + pace.allowance(at: elapsed).waitMilliseconds
+        let milliseconds = end - min(busySince ?? started, started)
+        busySince = end
+        let speed = Double(entries) * 1000 / Double(max(1, milliseconds))
+        replay.status.withLock {
+            $0.entriesPerSecond = $0.entriesPerSecond == 0 ? speed : $0.entriesPerSecond * 0.75 + speed * 0.25
+        }
+    }
+
+    // MARK: Failure
+
+    /// Whether a send was probably refused by a limit on requests.
+    func hasMetRequestLimit(_ attempt: ReplaySend.Attempt, _ batch: ReplayBatch) -> Bool {
+        guard case .unavailable(let unavailable) = attempt.outcome, unavailable.isRefusal else { return false }
+        return pace.isPrompt(attempt.milliseconds)
+            && pace.mayBeRequestLimit(entries: batch.entries.count, at: elapsed)
+    }
+
+    /// Starts the backoff after a rate limiter has refused a batch.
+    private func waitForRequestLimit(_ refusal: RegionUnavailable, entries: Int) {
+        let longest = pace.refused(entries: entries, retryAfter: refusal.retryAfterMilliseconds, at: elapsed)
+        startBackoff(atLeast: longest - longest / 4, atMost: longest, after: refusal.description, refusal)
+        heartbeatsSeen = queues.heartbeats.version(of: region)
+        // A heartbeat says nothing new about a region that is known to be alive.
+        if isAlive(after: refusal) { wait.ignoreHeartbeats() }
+    }
+
+    /// Whether a refusal comes from a working region, and not from a load balancer whose servers are down.
+    private func isAlive(after refusal: RegionUnavailable) -> Bool {
+        refusal.isRefusal && (!refusal.mayBeDown || pace.limit.isRecurring(at: elapsed))
+    }
+
+    /// Probes an unresponsive region more often, but not one that refuses requests.
+    ///
+    /// This follows the start of the backoff, so that the response to a probe counts as a new heartbeat and can end it.
+    private func scheduleProbes(after unavailable: RegionUnavailable, isPrompt: Bool) {
+        guard unavailable.isRefusal && isPrompt || unavailable.retryAfterMilliseconds ?? 0 > 0 else {
+            replay.probes?.recordFailure()
+            return
+        }
+        let left = wait.end - elapsed
+        replay.probes?.keepUsualInterval(milliseconds: left)
+        guard isAlive(after: unavailable) else { return }
+        replay.probes?.suspend(milliseconds: unavailable.mayBeDown ? min(left, ReplayProbes.briefMilliseconds) : left)
+    }
+
+    /// Handles an unavailable region: updates congestion control, and starts the backoff.
+    private func handleUnavailable(_ unavailable: RegionUnavailable, isLate: Bool) {
+        let isOverloaded = unavailable.retryAfterMilliseconds != nil
+        if unavailable.isUnreachable {
+            pace.recordUnreachable()
+        } else {
+            pace.failed(at: elapsed, isOverloaded: isOverloaded)
+        }
+        var most = pace.backoffMaxMilliseconds
+        // Cap the backoff if the send failed before its timeout and the region reported no overload. Such an attempt
+        // puts no load on the region, and is often the only way to find out that it has recovered.
+        if !isLate, !isOverloaded {
+            most = min(most, Self.attemptEveryMilliseconds, max(1, queues.suspectAfterMilliseconds / 4))
+        }
+        startBackoff(atMost: most, after: unavailable.description, unavailable)
+        // An overloaded region keeps sending heartbeats. Mark those that arrived during the send as seen, so that only
+        // a later one can end the backoff.
+        if !unavailable.isUnreachable { heartbeatsSeen = queues.heartbeats.version(of: region) }
+    }
+
+    /// Starts a jittered backoff after a failed send, and reports the failure.
+    func startBackoff(
+        atLeast least: Int64 = 0,
+        atMost most: Int64,
+        after reason: String,
+        _ unavailable: RegionUnavailable? = nil
+    ) {
+        let now = elapsed
+        wait.begin(Int64.random(in: least...most), for: unavailable, at: now)
+        replay.metrics.countFailure()
+        replay.status.withLock { $0.lastError = reason }
+        // A region can be down for hours, or fail every third request. So log only the 1st, 2nd, 4th, 8th and so on of
+        // consecutive failures, and each of those at most once a minute.
+        let failures = pace.failures
+        if now - logged.at >= Self.logEveryMilliseconds { logged.failures = 0 }
+        guard failures.nonzeroBitCount == 1, failures > logged.failures else { return }
+        logged = (failures, now)
+        replay.log(
+            .warning,
+            "A send failed; retrying",
+            ["holdfast.failures": "\(failures)", "holdfast.error": "\(reason)"]
+        )
+    }
+
+    private static let attemptEveryMilliseconds: Int64 = 5000
+    private static let logEveryMilliseconds: Int64 = 60_000
+}

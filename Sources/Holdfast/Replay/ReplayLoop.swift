@@ -1,0 +1,232 @@
+internal import HoldfastPlatform
+private import Logging
+internal import RegionFailover
+internal import ReplayFormat
+internal import ReplayStore
+private import Synchronization
+
+/// Delivers one queue: each step waits, or reads a batch, sends it, and acknowledges it or starts a backoff.
+///
+/// Only the task of ``RegionReplay/run(_:)`` uses it, and none of its state is stored.
+final class ReplayLoop {
+    typealias Snapshot = RegionReplay.Snapshot
+
+    /// The entries that were read from the queue for the next batch, and the memory reserved for them.
+    struct Reading {
+        var head: ReplayStore.Head
+        var reservation: FlightBudget.Reservation?
+        /// The position after the queue's last entry.
+        var end: UInt64
+    }
+
+    let replay: RegionReplay
+    /// The queue and its settings at the start of this step.
+    private(set) var snapshot: Snapshot
+    /// The number with which the replay has claimed the queue.
+    private let claim: UInt64
+    var pace: CongestionControl
+    var tuning = LinkTuning()
+    /// How often sending the entries at the head of the queue has failed, including failures that do not count
+    /// towards `attemptsMax`.
+    var attempts: UInt32 = 0
+    /// The head position to which ``attempts`` refers.
+    var attemptsAt: UInt64 = 0
+    /// The last position of the rejected batch that is being bisected; the entry at fault is at or before it.
+    var suspectThrough: UInt64 = 0
+    /// Whether the region has accepted other entries of the rejected batch, which shows that an entry is at fault
+    /// and not the region.
+    var acceptsOthers = false
+    /// The highest position that this replay has sent; sending an entry up to it again counts as a redelivery.
+    var sentThrough: UInt64 = 0
+    /// The keys of the dead letters, which the policy `parkKey` needs; nil until they are read.
+    ///
+    /// They are read again when the queue's counters differ from `counters`.
+    var parked: (counters: [UInt64], keys: Set<[UInt8]>)?
+    /// The cached series of consecutive rejected entries, up to the last dead letter; nil if it must be read from
+    /// the store.
+    var rejections: Rejections?
+    /// The backoff after a failed send.
+    var wait = ReplayWait()
+    /// The region's heartbeat count when the replay last read it; a higher count can end the backoff.
+    var heartbeatsSeen: UInt64 = 0
+    /// The last failure that was logged: its count of consecutive failures, and the time.
+    var logged: (failures: UInt32, at: Int64) = (0, 0)
+    /// When the previous batch ended, including the wait that the rate limits impose after it; nil if the queue has
+    /// been empty or paused since.
+    var busySince: Int64?
+    /// Limits the log messages about declined batches.
+    let declines = LogThrottle()
+
+    init(_ replay: RegionReplay, _ snapshot: Snapshot, claim: UInt64) {
+        self.replay = replay
+        self.snapshot = snapshot
+        self.claim = claim
+        pace = CongestionControl(snapshot.settings)
+    }
+
+    var queues: any ReplayQueues { replay.queues }
+    var region: RegionID { replay.region }
+    var elapsed: Int64 { replay.elapsed }
+
+    /// Adapts the state to a new snapshot of the same queue.
+    func beginStep(with snapshot: Snapshot) {
+        self.snapshot = snapshot
+        // Cancel the backoff on a pause or on new settings, so that the resume or the settings take effect at once.
+        if snapshot.row.isPaused || snapshot.settings != pace.settings { wait.skip() }
+        pace.set(snapshot.settings)
+        publishPace(queued: snapshot.row.entries)
+        if snapshot.row.isPaused || snapshot.row.entries == 0 {
+            // There is nothing to send, so exclude the idle time from the throughput. The read has succeeded, so clear
+            // any earlier store error.
+            busySince = nil
+            replay.clearStoreError()
+        }
+    }
+
+    /// Waits, or sends the head of the queue and acts on the outcome.
+    func step() async throws(HoldfastError) {
+        guard let reading = try await waitOrRead() else { return }
+        if let target = pipelineTarget { return try await runPipeline(reading, to: target) }
+        let batch = batch(of: reading.head)
+        let attempt = await attemptSend(batch) { [sink = replay.send.sink] in try await sink(batch) }
+        try await handleOutcome(of: attempt, batch: batch)
+    }
+
+    // MARK: Waiting
+
+    /// Reads the next batch if one is due; otherwise waits, and returns nil.
+    func waitOrRead(entriesMax: Int = .max) async throws(HoldfastError) -> Reading? {
+        var allowance = pace.allowance(at: elapsed, grownTo: grownEntries)
+        if snapshot.row.isPaused {
+            try await waitOutPause()
+        } else if snapshot.row.entries == 0 || queues.consumers.isInterrupted(region) {
+            await replay.waitForChange(after: snapshot.version)
+        } else if isBackingOff() {
+            await replay.sleep(wait.end - elapsed, afterHeartbeat: heartbeatsSeen)
+        } else if allowance.waitMilliseconds > 0 {
+            await replay.sleep(allowance.waitMilliseconds)
+        } else {
+            allowance.entries = min(allowance.entries, entriesMax)
+            return try await readHead(within: allowance)
+        }
+        return nil
+    }
+
+    private func waitOutPause() async throws(HoldfastError) {
+        guard let until = snapshot.row.pausedUntil else { return await replay.waitForChange(after: snapshot.version) }
+        let left = until.milliseconds(since: queues.now)
+        guard left <= 0 else { return await replay.sleep(left) }
+        try await queues.execute(.resume(region, until: until))
+        replay.log(.notice, "The pause of the replay has ended")
+    }
+
+    /// Whether the backoff is still in effect, after new heartbeats and ``RegionReplay/retryNow()``.
+    private func isBackingOff() -> Bool {
+        guard wait.end > elapsed else { return false }
+        let heartbeats = queues.heartbeats.version(of: region)
+        if replay.isRetryWanted.exchange(false, ordering: .acquiring) {
+            wait.skip()
+        } else if heartbeats != heartbeatsSeen {
+            wait.shortenAfterHeartbeat()
+        }
+        heartbeatsSeen = heartbeats
+        return wait.end > elapsed
+    }
+
+    // MARK: Reading
+
+    /// Reads the entries at the head of the queue; returns nil if there are none to send.
+    private func readHead(within allowance: CongestionControl.Allowance) async throws(HoldfastError) -> Reading? {
+        var allowance = allowance
+        if attemptsAt != snapshot.row.headPosition {
+            attemptsAt = snapshot.row.headPosition
+            attempts = snapshot.row.attempts
+        }
+        if isBisecting {
+            // Binary search for the rejected entry: send the first half of the candidates.
+            let suspects = Int(suspectThrough - snapshot.row.headPosition + 1)
+            allowance.entries = min(allowance.entries, max(1, suspects / 2))
+        }
+        guard var reading = try await readBatch(from: nil, allowance, in: snapshot.row), !reading.head.entries.isEmpty,
+            try await !parkEntriesWithParkedKeys(&reading.head)
+        else { return nil }
+        if isBisecting, snapshot.row.hasGaps {
+            // Some positions in the queue have no entry, so their range overestimates the number of candidates. Send
+            // only the entries in the first half of the range.
+            let first = reading.head.entries.firstPosition
+            let last = first + (suspectThrough - min(suspectThrough, first)) / 2
+            reading.head.entries = reading.head.entries.prefix { $0.position <= last }
+        }
+        return reading
+    }
+
+    /// Reads the next batch, within the limits of congestion control, of the receiver's body size and of the memory
+    /// budget.
+    ///
+    /// `position`: The start of a pipelined batch; nil for the head of the queue. For a pipelined batch, the result is
+    /// nil if the budget is exhausted.
+    func readBatch(from position: UInt64?, _ allowance: CongestionControl.Allowance, in row: RegionRow)
+        async throws(HoldfastError) -> Reading?
+    {
+        let sizeMax = tuning.sizeMax(at: elapsed)
+        var entries = min(allowance.entries, Int(snapshot.settings.batchEntriesMax))
+        var bytes = max(1, min(allowance.bytes, sizeMax ?? .max))
+        var reservation: FlightBudget.Reservation?
+        if position != nil || isGrown(min(allowance.entries, Int(clamping: row.entries))) {
+            let wanted = (entries: allowance.entries, bytes: min(bytes, FlightBudget.regionSizeMax))
+            reservation = FlightBudget.shared.reserve(LinkTuning.size(entries: wanted.entries, bytes: wanted.bytes))
+            if reservation != nil { (entries, bytes) = wanted } else if position != nil { return nil }
+        }
+        var head = try await queues.readHead(region, from: position, entriesMax: entries, bytesMax: bytes)
+        // A single entry that is larger than `bytes` exceeds the memory reservation. Do not pipeline it; it is sent
+        // once it is at the head of the queue.
+        if position != nil, head.entries.count == 1, head.entries.rawBytes > bytes { return nil }
+        if let sizeMax { head.entries = head.entries.prefix(size: sizeMax) }
+        return Reading(head: head, reservation: reservation, end: row.nextPosition)
+    }
+
+    /// Makes a batch of the entries; without `attempt`, they are at the head of the queue.
+    func batch(of head: ReplayStore.Head, attempt: Int? = nil) -> ReplayBatch {
+        let epoch = queues.ownStore?.epoch ?? head.epoch
+        return ReplayBatch(region: region, attempt: attempt ?? Int(attempts) + 1, head: head, epoch: epoch) {
+            [queues, claim] (batch) async throws(HoldfastError) in try await queues.acknowledge(batch, claim: claim)
+        }
+    }
+
+    /// The target, if it supports pipelining and the queue allows it.
+    private var pipelineTarget: (any NegotiatingTarget)? {
+        snapshot.allowsPipelining ? replay.target as? any NegotiatingTarget : nil
+    }
+
+    /// The number of entries to which batches have grown; nil if they must stay within the batch size in the settings.
+    var grownEntries: Int? {
+        // The stored settings do not record whether the user set the batch size. So the default value allows growth,
+        // and any other value is a fixed limit.
+        let mayGrow = pipelineTarget != nil && snapshot.settings.batchEntriesMax == tuning.growth.base
+        return mayGrow && !isBisecting ? tuning.growth.entries : nil
+    }
+
+    func isGrown(_ entries: Int) -> Bool { entries > snapshot.settings.batchEntriesMax }
+
+    /// Whether the replay is bisecting a rejected batch in order to find the entry that the region rejects.
+    var isBisecting: Bool { isBisecting(at: snapshot.row) }
+
+    func isBisecting(at row: RegionRow) -> Bool {
+        snapshot.settings.attemptsMax != nil && row.headPosition <= suspectThrough
+    }
+
+    // MARK: Status
+
+    /// Publishes the pace, and the time in which the recent throughput would deliver `queued` entries.
+    func publishPace(queued: UInt64) {
+        let batch = Int(pace.batchLimit(grownTo: grownEntries))
+        let speed = replay.status.withLock { [pace] status in
+            status.entriesPerSecondMax = pace.rateNow
+            status.batchEntriesMax = batch
+            status.failures = pace.failures
+            return status.entriesPerSecond
+        }
+        let seconds = queued == 0 ? 0 : speed > 0 ? Double(queued) / speed : nil
+        replay.metrics.recordPace(rate: pace.rateNow, batch: batch, secondsToDrained: seconds)
+    }
+}
