@@ -68,10 +68,10 @@ extension FailoverMachine {
     /// How long the failure detector may sleep before its next tick, in milliseconds.
     package func millisecondsUntilTick(now: Timestamp) -> Int64 {
         let limit = configuration.suspectAfterMilliseconds
-        // No region accepts writes during a pending change of primary or while the primary is down. To shorten such an
-        // outage, tick every 50 ms during a change, and otherwise no later than when the primary would become suspect.
-        let silence = max(0, now.milliseconds(since: regions[actingPrimaryIndex].lastSeen))
-        let due = leases.closing != nil ? 50 : silence < limit ? limit - silence : .max
+        // Tick when the next region would become suspect. No region accepts writes during a pending change of primary,
+        // so tick every 50 ms then.
+        let deadlines = regions.map { limit - max(0, now.milliseconds(since: $0.lastSeen)) }.filter { $0 > 0 }
+        let due = leases.closing != nil ? 50 : deadlines.min() ?? .max
         return max(1, min(limit / 4, due))
     }
 
