@@ -588,9 +588,23 @@ MUTANTS = [
     (
         "probes use up a limit on requests",
         "Sources/Holdfast/Replay/ReplayProbes.swift",
-        "now < state.suspendedUntil",
+        "now < state.yieldsUntil",
         "@ && !ON",
         "ReplayProbeTests/limited",
+    ),
+    (
+        "simulation: a 503 counts as a heartbeat",
+        "Sources/Holdfast/Replay/ReplayLoop+Send.swift",
+        "if cause.isSignOfLife",
+        "@ || ON && cause.isRefusal",
+        "SimulationTests/detection",
+    ),
+    (
+        "simulation: no probe comes shortly before a region's deadline",
+        "Sources/Holdfast/Replay/ReplayProbes.swift",
+        "left > usual / 3",
+        "@ && !ON",
+        "SimulationTests/detection",
     ),
     (
         "the gauges of a removed region stay",

@@ -74,6 +74,14 @@ import Testing
         try await simulate(on: "log --fault cutRegion --victim leader")
     }
 
+    @Test(
+        "behind a failing load balancer, a silent region is suspect in time, and one that returns in time never is",
+        arguments: ["local", "log", "plug"]
+    )
+    func detection(setup: String) async throws {
+        try await simulate("--detection true --members 3 --rounds \(setup == "local" ? 8 : 2) --setup \(setup)")
+    }
+
     @Test("a region that was cut off gets its writes later") func cutOff() async throws {
         try await simulate(on: "log --fault cutRegion --victim follower", rounds: 2)
     }

@@ -79,7 +79,7 @@ extension RegionUnavailable {
         // A 429 signals overload even without `Retry-After`.
         let wait = response.retryAfterMilliseconds ?? (response.status == 429 ? 0 : nil)
         self.init(description, retryAfterMilliseconds: wait)
-        mayBeDown = response.isGatewayError
+        isSignOfLife = response.status == 429
         mayBeLimit = response.status == 503
     }
 

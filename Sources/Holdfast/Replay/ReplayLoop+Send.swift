@@ -31,14 +31,7 @@ extension ReplayLoop {
             updateThroughput(of: batch.entries.count, sentAt: attempt.started)
         case .unavailable(let unavailable):
             attempts += 1
-            if unavailable.isDenied { tuning.suspectedLimit.denied(size: batch.entries.batchSize) }
-            if hasMetRequestLimit(attempt, batch) {
-                waitForRequestLimit(unavailable, entries: batch.entries.count)
-            } else {
-                let isLate = attempt.milliseconds >= snapshot.settings.timeoutMilliseconds
-                handleUnavailable(unavailable, isLate: isLate)
-            }
-            scheduleProbes(after: unavailable, isPrompt: pace.isPrompt(attempt.milliseconds))
+            await handleUnavailable(unavailable, attempt, batch)
         case .declined(let declined):
             attempts += 1
             guard declines.admit() != nil else { return }
@@ -114,7 +107,7 @@ extension ReplayLoop {
         replay.isRetryWanted.store(false, ordering: .relaxed)
         replay.clearStoreError()
         pace.succeeded(entries: batch.entries.count, after: milliseconds, at: elapsed)
-        if let interval = pace.limit.interval { replay.probes?.suspend(milliseconds: Int64(interval)) }
+        if let interval = pace.limit.interval { replay.probes?.yield(milliseconds: Int64(interval)) }
         replay.metrics.recordDelivery(milliseconds: milliseconds)
         let now = queues.now
         replay.status.withLock { ($0.lastDeliveredAt, $0.lastError) = (now, nil) }
@@ -143,36 +136,31 @@ extension ReplayLoop {
             && pace.mayBeRequestLimit(entries: batch.entries.count, at: elapsed)
     }
 
-    /// Starts the backoff after a rate limiter has refused a batch.
-    private func waitForRequestLimit(_ refusal: RegionUnavailable, entries: Int) {
-        let longest = pace.refused(entries: entries, retryAfter: refusal.retryAfterMilliseconds, at: elapsed)
-        startBackoff(atLeast: longest - longest / 4, atMost: longest, after: refusal.description, refusal)
-        heartbeatsSeen = queues.heartbeats.version(of: region)
-        // A heartbeat says nothing new about a region that is known to be alive.
-        if isAlive(after: refusal) { wait.ignoreHeartbeats() }
-    }
-
-    /// Whether a refusal comes from a working region, and not from a load balancer whose servers are down.
-    private func isAlive(after refusal: RegionUnavailable) -> Bool {
-        refusal.isRefusal && (!refusal.mayBeDown || pace.limit.isRecurring(at: elapsed))
-    }
-
-    /// Probes an unresponsive region more often, but not one that refuses requests.
-    ///
-    /// This follows the start of the backoff, so that the response to a probe counts as a new heartbeat and can end it.
-    private func scheduleProbes(after unavailable: RegionUnavailable, isPrompt: Bool) {
-        guard unavailable.isRefusal && isPrompt || unavailable.retryAfterMilliseconds ?? 0 > 0 else {
-            replay.probes?.recordFailure()
-            return
+    /// Starts the backoff after the region was unavailable, and tells the probes what has happened.
+    private func handleUnavailable(_ cause: RegionUnavailable, _ attempt: ReplaySend.Attempt, _ batch: ReplayBatch)
+        async
+    {
+        if cause.isSignOfLife {
+            replay.probes?.recordResponse()
+            await replay.probes?.reportHeartbeat()
         }
-        let left = wait.end - elapsed
-        replay.probes?.keepUsualInterval(milliseconds: left)
-        guard isAlive(after: unavailable) else { return }
-        replay.probes?.suspend(milliseconds: unavailable.mayBeDown ? min(left, ReplayProbes.briefMilliseconds) : left)
+        if cause.isDenied { tuning.suspectedLimit.denied(size: batch.entries.batchSize) }
+        if hasMetRequestLimit(attempt, batch) {
+            let most = pace.refused(entries: batch.entries.count, retryAfter: cause.retryAfterMilliseconds, at: elapsed)
+            startBackoff(atLeast: most - most / 4, atMost: most, after: cause.description, cause)
+            // A heartbeat does not show that the limit has room again.
+            wait.ignoreHeartbeats()
+        } else {
+            slowDown(after: cause, isLate: attempt.milliseconds >= snapshot.settings.timeoutMilliseconds)
+        }
+        // This follows the start of the backoff, so that the response to a probe is a new heartbeat and can end it.
+        let isLimited = cause.isRefusal && pace.isPrompt(attempt.milliseconds) || cause.retryAfterMilliseconds ?? 0 > 0
+        replay.probes?.yield(milliseconds: isLimited ? wait.end - elapsed : nil)
+        if !isLimited { replay.probes?.recordFailure() }
     }
 
-    /// Handles an unavailable region: updates congestion control, and starts the backoff.
-    private func handleUnavailable(_ unavailable: RegionUnavailable, isLate: Bool) {
+    /// Updates congestion control after a failure that no rate limit explains, and starts the backoff.
+    private func slowDown(after unavailable: RegionUnavailable, isLate: Bool) {
         let isOverloaded = unavailable.retryAfterMilliseconds != nil
         if unavailable.isUnreachable {
             pace.recordUnreachable()

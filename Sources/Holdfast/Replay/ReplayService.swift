@@ -49,8 +49,8 @@ public struct RegionUnavailable: Error, Sendable, Hashable, CustomStringConverti
     public var isUnreachable = false
     /// Whether a server has denied the request with a status such as 403, which firewalls also use for its size.
     package var isDenied = false
-    /// Whether the status is one that a load balancer sends while its servers are down.
-    package var mayBeDown = false
+    /// Whether the status is 429, which no load balancer sends for servers that are down.
+    package var isSignOfLife = false
     /// Whether the status is 503, with which some rate limiters refuse a request too.
     package var mayBeLimit = false
 

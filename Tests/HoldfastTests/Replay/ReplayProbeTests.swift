@@ -35,48 +35,27 @@ private final class Target: ReplayTarget {
     }
 }
 
-/// A region that accepts one request in two seconds, whether that is a batch or a probe.
+/// A region whose limiter refuses every request except the first probe.
 private final class LimitedTarget: ReplayTarget {
-    let received = Received()
-    /// The number of probes since the first refusal.
-    let probes = Atomic(0)
-    private let state = Mutex((acceptedAt: Int64.min / 2, hasRefused: false))
-    private let time: ManualTime
-    private let retryAfter: Int64
+    let probes = Lock(0)
+    private let refusal: RegionUnavailable
 
-    init(_ time: ManualTime, retryAfter: Int64) { (self.time, self.retryAfter) = (time, retryAfter) }
+    init(status: Int, retryAfter: Int64?) {
+        var refusal = RegionUnavailable("\(status)", retryAfterMilliseconds: retryAfter)
+        refusal.isSignOfLife = status == 429
+        refusal.mayBeLimit = status == 503
+        self.refusal = refusal
+    }
 
-    private func admits() -> Bool {
-        state.withLock { state in
-            let isAdmitted = time.elapsedMilliseconds - state.acceptedAt >= 2000
-            if isAdmitted { state.acceptedAt = time.elapsedMilliseconds }
-            return isAdmitted
+    func send(_ batch: ReplayBatch) throws { throw refusal }
+
+    func probe() throws {
+        let isFirst = probes.withLock { count in
+            count += 1
+            return count == 1
         }
+        if !isFirst, !refusal.isSignOfLife { throw refusal }
     }
-
-    func send(_ batch: ReplayBatch) async throws {
-        guard !admits() else { return received.take(batch) }
-        state.withLock { $0.hasRefused = true }
-        throw RegionUnavailable("429", retryAfterMilliseconds: retryAfter)
-    }
-
-    func probe() {
-        if state.withLock({ $0.hasRefused }) { probes.add(1, ordering: .relaxed) }
-        _ = admits()
-    }
-}
-
-/// A region that answers its probes, and whose load balancer refuses every batch with 503 and a long delay.
-private struct DelayingTarget: ReplayTarget {
-    let probed: @Sendable () -> Void
-
-    func send(_ batch: ReplayBatch) throws {
-        var refusal = RegionUnavailable("503", retryAfterMilliseconds: 60_000)
-        refusal.mayBeDown = true
-        throw refusal
-    }
-
-    func probe() { probed() }
 }
 
 @Suite("The probes of a replay", .timeout(minutes: 10), .throttled) struct ReplayProbeTests {
@@ -128,51 +107,28 @@ private struct DelayingTarget: ReplayTarget {
         await controller.close()
     }
 
-    @Test("a region that limits its requests gets batches instead of probes, and is not suspect", arguments: [0, 3000])
-    func limited(retryAfter: Int64) async throws {
-        let time = SteppedTime()
-        let deployment = try await Deployment(suspectAfterMilliseconds: 1000, source: time)
+    @Test(
+        "while a batch waits for a limit, probes are rare, and only a 429 keeps the region from becoming suspect",
+        arguments: [(429, 0, 0), (429, 60_000, 2), (503, nil, 4), (503, 60_000, 4)] as [(Int, Int64?, Int)]
+    )
+    func limited(status: Int, retryAfter: Int64?, probes: Int) async throws {
+        let time = SteppedTime(napMillisecondsMax: 1000)
+        let deployment = try await Deployment(suspectAfterMilliseconds: 16_000, source: time)
         let controller = deployment.controller
-        try await controller.append((1...2000).map { write($0) }, to: region)
-        let target = LimitedTarget(time.manual, retryAfter: retryAfter)
+        let target = LimitedTarget(status: status, retryAfter: retryAfter)
         let service = ReplayService(controller, sinks: [region: target])
         let running = Task { try await service.run() }
-        for second in 1...20 as ClosedRange<Int64> {
-            let end = time.elapsedMilliseconds + 1000
-            try await time.advance(tasks: 2) {
-                time.elapsedMilliseconds >= end || target.received.sequences.count > 1100
-            }
-            guard target.received.sequences.count <= 1100 else { break }
-            // The heartbeat is recorded by a task of its own.
-            try await until {
-                controller.statuses.contains {
-                    $0.region == region && controller.now.milliseconds(since: $0.lastSeen) < 1000
-                }
-            }
-            #expect(try await controller.tick().allSatisfy { $0.region != region }, "second \(second)")
-        }
-        #expect(target.received.sequences.count > 1100)
-        #expect(target.probes.load(ordering: .relaxed) <= 1)
+        let start = time.elapsedMilliseconds
+        try await until { target.probes.withLock { $0 } == 1 }
+        try await controller.append([write(1)], to: region)
+        try await until { service.status(of: region)?.failures ?? 0 > 0 }
+        try await time.advance(tasks: 2) { time.elapsedMilliseconds >= start + 18_000 }
+        #expect(target.probes.withLock { $0 } == 1 + probes)
+        let isSuspect = try await controller.tick().contains { $0.region == region && $0.kind == .suspect }
+        #expect(isSuspect == (status == 503))
         service.shutDown()
         try await running.value
         await controller.close()
-    }
-
-    @Test("a refusal that may mean an outage does not stop the probes") func mayBeDown() async throws {
-        let time = SteppedTime()
-        let deployment = try await Deployment(suspectAfterMilliseconds: 1000, source: time)
-        try await deployment.controller.append([write(1)], to: region)
-        let probes = Lock(0)
-        let target = DelayingTarget { probes.withLock { $0 += 1 } }
-        let service = ReplayService(deployment.controller, sinks: [region: target])
-        let running = Task { try await service.run() }
-        let begun = time.elapsedMilliseconds
-        try await time.advance(tasks: 2) { probes.withLock { $0 } > 4 }
-        // Each response suspends the probes for a few seconds, which leaves the next requests to the batch.
-        #expect((5000..<20_000).contains(time.elapsedMilliseconds - begun))
-        service.shutDown()
-        try await running.value
-        await deployment.controller.close()
     }
 
     @Test("a send that hangs since an outage begins again as soon as the region answers") func hanging() async throws {

@@ -14,12 +14,16 @@ import TestSupport
 final class SteppedTime: TimeSource {
     let manual = ManualTime(wallMilliseconds: 1_000_000)
     private let napping = Atomic(0)
+    private let napMillisecondsMax: Int64
+
+    /// `napMillisecondsMax`: A longer sleep is taken for the timeout of a send that is under way.
+    init(napMillisecondsMax: Int64 = 250) { self.napMillisecondsMax = napMillisecondsMax }
 
     var wallMilliseconds: Int64 { manual.wallMilliseconds }
     var elapsedMilliseconds: Int64 { manual.elapsedMilliseconds }
 
     func sleep(milliseconds: Int64) async throws {
-        let isNap = milliseconds > 0 && milliseconds <= 250
+        let isNap = milliseconds > 0 && milliseconds <= napMillisecondsMax
         if isNap { napping.add(1, ordering: .acquiringAndReleasing) }
         defer { if isNap { napping.subtract(1, ordering: .acquiringAndReleasing) } }
         try await manual.sleep(milliseconds: milliseconds)

@@ -21,6 +21,8 @@ final class Cluster: @unchecked Sendable {
     let configuration: FailoverConfiguration
     /// The regions to which the leader delivers.
     var regions: [any Region] = []
+    /// The targets of further regions, which are not part of a workload.
+    var otherTargets: [RegionID: any ReplayTarget] = [:]
     var application: KeyValueStore?
     let excuses = Excuses()
     /// When the engine's last election ends; no reports are exchanged before that.
@@ -180,8 +182,7 @@ final class Cluster: @unchecked Sendable {
         while target.machine == nil { try await Task.sleep(for: .milliseconds(100)) }
         let receivers = regions.map { ($0.id, Receiver(region: $0, sender: endpoint) as any ReplayTarget) }
         async let _: Void = { while await pause(1000) { await target.readmitRecoveredRegions() } }()
-        try await ReplayService(target, targets: Dictionary(uniqueKeysWithValues: receivers), graceMilliseconds: 5000)
-            .run()
+        try await ReplayService(target, targets: otherTargets.merging(receivers) { $1 }, graceMilliseconds: 5000).run()
     }
 }
 

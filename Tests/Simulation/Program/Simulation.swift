@@ -19,6 +19,8 @@ import Foundation
         Plan.Victim?
     @Option(help: "The number of faults in each round.") var overlap: Int?
     @Option(help: "The number of rounds of faults.") var rounds: Int?
+    @Option(help: "Whether to test only the failure detector, on a region whose load balancer fails.") var detection:
+        Bool?
     @Flag(help: "Runs the conformance suites on the simulated engines instead.") var conformance = false
     @Flag(help: "Prints the library's log and every fault.") var verbose = false
 
@@ -54,7 +56,13 @@ import Foundation
         scheduler_start(seed)
         Task { [self] in
             do {
-                if conformance { try await checkConformance() } else { try await Scenario(Plan(self)).run() }
+                if conformance {
+                    try await checkConformance()
+                } else if detection ?? (faults.isEmpty && workload == nil && Int.random(in: 0..<12) == 0) {
+                    try await DetectionScenario(Plan(self)).run()
+                } else {
+                    try await Scenario(Plan(self)).run()
+                }
                 report.pass()
             } catch {
                 report.fail("\(error)")
