@@ -238,7 +238,8 @@ class Trial:
         self.row = row
         self.work = work
         self.back, self.front, self.api = ports
-        self.suspect_after_ms = suspect_after_ms
+        # A 503 is no sign of life, so these regions need a timeout that is longer than the gaps between their batches.
+        self.suspect_after_ms = max(suspect_after_ms, 15_000 if row.status == 503 else 0)
         self.programs = pathlib.Path(os.environ["HOLDFAST_PROGRAMS"]).resolve()
         self.receiver = Receiver(row, self.back)
         self.processes: list[subprocess.Popen[bytes]] = []

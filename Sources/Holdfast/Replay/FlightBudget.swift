@@ -4,7 +4,7 @@ internal import HoldfastPlatform
 ///
 /// Each region may always have one batch of the default size in flight. Grown and pipelined batches need a reservation.
 ///
-/// Sizes are in the unit of ``LinkTuning/size(entries:bytes:)``. A batch takes about four times its size in memory
+/// Sizes are in the unit of ``SizeLimit/size(entries:bytes:)``. A batch takes about four times its size in memory
 /// while it is being encoded, and less afterwards.
 final class FlightBudget: Sendable {
     /// A share of the budget, which is returned when this object is released.

@@ -11,7 +11,7 @@ struct LinkTuning: Sendable {
     /// The size and the options of a batch that was sent, kept so that its outcome can be attributed to them.
     struct Sent: Sendable {
         var entries: Int
-        /// The batch's payload bytes plus the overhead of its entries; see ``LinkTuning/size(entries:bytes:)``.
+        /// The batch's payload bytes plus the overhead of its entries; see ``SizeLimit/size(entries:bytes:)``.
         var size: Int
         var isGrown: Bool
         var options: SendOptions
@@ -21,6 +21,8 @@ struct LinkTuning: Sendable {
     }
 
     /// The bounds of a binary search for the largest request body that the receiver accepts, and when they expire.
+    ///
+    /// A 413 names its cause, so this search needs none of the delays and trials of ``SizeLimit``.
     private struct Ceiling: Sendable {
         var accepted: Int
         var refused: Int
@@ -42,7 +44,6 @@ struct LinkTuning: Sendable {
     private var queueingMilliseconds: Int64 = 0
     private var acceptsZstd = false
     private var ceiling: Ceiling?
-    var suspectedLimit = SuspectedLimit()
     private var compression = Cooldown()
     private var pipelining = Cooldown()
     /// The number of pipelined batches that the receiver has applied since it last declined one as out of order.
@@ -50,17 +51,10 @@ struct LinkTuning: Sendable {
     private var stream = (name: "", through: UInt64.max)
 
     static let windowMax = 16
-    /// The JSON overhead of an entry, scaled to the unit of raw key and value bytes before base64 encoding.
-    private static let entryOverhead = 128
     /// The minimum size worth compressing; a smaller batch fits into one packet anyway.
     private static let compressedSizeMin = 1024
     /// How long a discovered body limit is remembered; it expires because an operator may raise it.
     private static let ceilingMilliseconds: Int64 = 600_000
-
-    /// The size of a batch: its payload bytes plus a fixed overhead for each entry.
-    ///
-    /// It is roughly proportional to the length of the uncompressed request body.
-    static func size(entries: Int, bytes: Int) -> Int { bytes + entries * entryOverhead }
 
     /// The minimum wait before the next batch after one that reached the end of the queue, in milliseconds.
     ///
@@ -71,8 +65,8 @@ struct LinkTuning: Sendable {
 
     /// The largest batch size to send, given the receiver's limit on request bodies; nil if no limit is known.
     func sizeMax(at now: Int64) -> Int? {
-        guard let ceiling, now < ceiling.expiry else { return suspectedLimit.sizeMax }
-        return min(ceiling.size, suspectedLimit.sizeMax ?? .max)
+        guard let ceiling, now < ceiling.expiry else { return nil }
+        return ceiling.size
     }
 
     /// Chooses the stream and the compression of a batch that is about to be sent.
@@ -162,11 +156,12 @@ struct LinkTuning: Sendable {
 }
 
 extension QueueEntries {
-    var batchSize: Int { LinkTuning.size(entries: count, bytes: rawBytes) }
+    var batchSize: Int { SizeLimit.size(entries: count, bytes: rawBytes) }
 
     /// The longest prefix of the entries whose ``batchSize`` is at most `size`, but at least one entry.
     func prefix(size: Int) -> QueueEntries {
-        var (fitting, excess) = (Swift.min(1, count), count + 1)
+        guard batchSize > size else { return self }
+        var (fitting, excess) = (Swift.min(1, count), count)
         while excess - fitting > 1 {
             let middle = (fitting + excess) / 2
             if prefix(middle).batchSize <= size { fitting = middle } else { excess = middle }

@@ -29,7 +29,7 @@ extension ReplayLoop {
         guard let failed = try await sendUntilFailure(first, to: target).get(),
             let attempt = failed.result.attempt.withLock({ $0 })
         else { return }
-        if hasMetRequestLimit(attempt, failed.batch) {
+        if hasMetRateLimit(attempt) {
             tuning.renegotiate()
         } else {
             tuning.failed(failed.sent, attempt.outcome, after: attempt.milliseconds, at: elapsed)

@@ -103,10 +103,9 @@ extension ReplayLoop {
         attempts = 0
         if batch.through <= suspectThrough { acceptsOthers = true }
         wait.succeeded()
-        tuning.suspectedLimit.delivered(size: batch.entries.batchSize)
         replay.isRetryWanted.store(false, ordering: .relaxed)
         replay.clearStoreError()
-        pace.succeeded(entries: batch.entries.count, after: milliseconds, at: elapsed)
+        pace.succeeded(entries: batch.entries.count, bytes: batch.entries.rawBytes, after: milliseconds, at: elapsed)
         if let interval = pace.limit.interval { replay.probes?.yield(milliseconds: Int64(interval)) }
         replay.metrics.recordDelivery(milliseconds: milliseconds)
         let now = queues.now
@@ -129,11 +128,10 @@ extension ReplayLoop {
 
     // MARK: Failure
 
-    /// Whether a send was probably refused by a limit on requests.
-    func hasMetRequestLimit(_ attempt: ReplaySend.Attempt, _ batch: ReplayBatch) -> Bool {
-        guard case .unavailable(let unavailable) = attempt.outcome, unavailable.isRefusal else { return false }
-        return pace.isPrompt(attempt.milliseconds)
-            && pace.mayBeRequestLimit(entries: batch.entries.count, at: elapsed)
+    /// Whether a send was probably refused by a rate limiter.
+    func hasMetRateLimit(_ attempt: ReplaySend.Attempt) -> Bool {
+        guard case .unavailable(let cause) = attempt.outcome else { return false }
+        return cause.isRefusal && pace.isPrompt(attempt.milliseconds)
     }
 
     /// Starts the backoff after the region was unavailable, and tells the probes what has happened.
@@ -144,9 +142,16 @@ extension ReplayLoop {
             replay.probes?.recordResponse()
             await replay.probes?.reportHeartbeat()
         }
-        if cause.isDenied { tuning.suspectedLimit.denied(size: batch.entries.batchSize) }
-        if hasMetRequestLimit(attempt, batch) {
-            let most = pace.refused(entries: batch.entries.count, retryAfter: cause.retryAfterMilliseconds, at: elapsed)
+        if cause.isDenied { pace.recordDenial(size: batch.entries.batchSize) }
+        let isRateLimited = hasMetRateLimit(attempt)
+        if isRateLimited {
+            let (entries, bytes) = (batch.entries.count, batch.entries.rawBytes)
+            let most = pace.refused(
+                entries: entries,
+                bytes: bytes,
+                retryAfter: cause.retryAfterMilliseconds,
+                at: elapsed
+            )
             startBackoff(atLeast: most - most / 4, atMost: most, after: cause.description, cause)
             // A heartbeat does not show that the limit has room again.
             wait.ignoreHeartbeats()
@@ -154,9 +159,9 @@ extension ReplayLoop {
             slowDown(after: cause, isLate: attempt.milliseconds >= snapshot.settings.timeoutMilliseconds)
         }
         // This follows the start of the backoff, so that the response to a probe is a new heartbeat and can end it.
-        let isLimited = cause.isRefusal && pace.isPrompt(attempt.milliseconds) || cause.retryAfterMilliseconds ?? 0 > 0
-        replay.probes?.yield(milliseconds: isLimited ? wait.end - elapsed : nil)
-        if !isLimited { replay.probes?.recordFailure() }
+        let mustWait = isRateLimited || cause.retryAfterMilliseconds ?? 0 > 0
+        replay.probes?.yield(milliseconds: mustWait ? wait.end - elapsed : nil)
+        if !mustWait { replay.probes?.recordFailure() }
     }
 
     /// Updates congestion control after a failure that no rate limit explains, and starts the backoff.

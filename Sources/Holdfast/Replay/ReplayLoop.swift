@@ -79,6 +79,7 @@ final class ReplayLoop {
             // There is nothing to send, so exclude the idle time from the throughput. The read has succeeded, so clear
             // any earlier store error.
             busySince = nil
+            pace.recordIdle(at: elapsed)
             replay.clearStoreError()
         }
     }
@@ -168,20 +169,20 @@ final class ReplayLoop {
     func readBatch(from position: UInt64?, _ allowance: CongestionControl.Allowance, in row: RegionRow)
         async throws(HoldfastError) -> Reading?
     {
-        let sizeMax = tuning.sizeMax(at: elapsed)
+        let sizeMax = min(tuning.sizeMax(at: elapsed) ?? .max, allowance.size ?? .max)
         var entries = min(allowance.entries, Int(snapshot.settings.batchEntriesMax))
-        var bytes = max(1, min(allowance.bytes, sizeMax ?? .max))
+        var bytes = max(1, min(allowance.bytes, sizeMax))
         var reservation: FlightBudget.Reservation?
         if position != nil || isGrown(min(allowance.entries, Int(clamping: row.entries))) {
             let wanted = (entries: allowance.entries, bytes: min(bytes, FlightBudget.regionSizeMax))
-            reservation = FlightBudget.shared.reserve(LinkTuning.size(entries: wanted.entries, bytes: wanted.bytes))
+            reservation = FlightBudget.shared.reserve(SizeLimit.size(entries: wanted.entries, bytes: wanted.bytes))
             if reservation != nil { (entries, bytes) = wanted } else if position != nil { return nil }
         }
         var head = try await queues.readHead(region, from: position, entriesMax: entries, bytesMax: bytes)
         // A single entry that is larger than `bytes` exceeds the memory reservation. Do not pipeline it; it is sent
         // once it is at the head of the queue.
         if position != nil, head.entries.count == 1, head.entries.rawBytes > bytes { return nil }
-        if let sizeMax { head.entries = head.entries.prefix(size: sizeMax) }
+        if sizeMax < .max { head.entries = head.entries.prefix(size: sizeMax) }
         return Reading(head: head, reservation: reservation, end: row.nextPosition)
     }
 

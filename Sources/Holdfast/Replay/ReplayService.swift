@@ -25,7 +25,7 @@ public import ServiceLifecycle
 /// transport, implement `ReplayTarget` instead.
 ///
 /// If the region's rate limiter refuses a batch, throw ``RegionUnavailable`` with a `retryAfterMilliseconds`, which may
-/// be 0. The service then spaces its sends, and reduces the batches only if it finds that smaller ones are accepted.
+/// be 0. The service then spaces its sends, and reduces the batches only if waiting does not help.
 ///
 /// A batch can end in the middle of an append, so only a single write is certain to arrive as a whole.
 public typealias ReplaySink = @Sendable (_ batch: ReplayBatch) async throws -> Void

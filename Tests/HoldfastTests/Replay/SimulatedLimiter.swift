@@ -15,16 +15,8 @@ struct SimulatedLimiter: CustomStringConvertible {
 
     enum Refusal: CaseIterable {
         case tooManyRequests, unavailable
-        /// Either status, with `Retry-After: 1`.
+        /// Either status, with `Retry-After`.
         case retryAfter
-
-        var retryAfterMilliseconds: Int64? {
-            switch self {
-            case .tooManyRequests: 0
-            case .unavailable: nil
-            case .retryAfter: 1000
-            }
-        }
     }
 
     let algorithm: Algorithm
@@ -43,6 +35,13 @@ struct SimulatedLimiter: CustomStringConvertible {
     }
 
     var description: String { "\(algorithm), \(rate) \(countsEntries ? "entries" : "requests") a second, \(refusal)" }
+
+    /// The delay that a refusal demands: a second, or the rest of a long window, as with hosted APIs.
+    func retryAfterMilliseconds(at milliseconds: Double) -> Int64? {
+        guard refusal == .retryAfter else { return refusal == .tooManyRequests ? 0 : nil }
+        guard case .fixedWindow(let seconds) = algorithm, seconds > 10 else { return 1000 }
+        return 1000 * Int64((seconds - (milliseconds / 1000).truncatingRemainder(dividingBy: seconds)).rounded(.up))
+    }
 
     mutating func admits(_ entries: Int, at milliseconds: Double) -> Bool {
         let (now, cost) = (milliseconds / 1000, countsEntries ? Double(entries) : 1)
@@ -71,66 +70,64 @@ struct SimulatedLimiter: CustomStringConvertible {
 struct LimitedRun {
     /// The time in seconds, and the number of entries, of each accepted batch.
     private(set) var batches: [(at: Double, entries: Int)] = []
-    private(set) var refusals = 0
+    /// The sum of the entries in all refused batches.
+    private(set) var refusedEntries = 0
     /// The largest number of writes that were waiting after the first 30 seconds.
     private(set) var queueMax = 0
 
     /// - Parameters:
     ///   - limiter: The limiter.
     ///   - seconds: The length of the run.
-    ///   - seed: The seed of the jitter.
-    ///   - arrivals: The writes per second; nil for an endless backlog.
-    ///   - isDown: Whether a load balancer responds with 503 to a request in this second.
+    ///   - seed: The seed of the jitter and of the entries' size.
+    ///   - batchEntries: A fixed batch size; nil lets the batches grow, as with the default settings over HTTP.
+    ///   - appended: The number of writes up to a second; nil for an endless backlog.
+    ///   - isDown: Whether a load balancer refuses a request in this second.
     ///   - change: A new rate of the limiter.
     init(
         _ limiter: SimulatedLimiter,
         seconds: Double,
         seed: UInt64,
-        arrivals: Double? = nil,
+        batchEntries: UInt32? = 256,
+        appended: ((Double) -> Double)? = nil,
         isDown: (Double, inout SplitMix64) -> Bool = { _, _ in false },
         change: (second: Double, rate: Double)? = nil
     ) {
         var (limiter, random) = (limiter, SplitMix64(seed: seed))
-        var pace = CongestionControl(.standard)
+        var pace = CongestionControl(ReplaySettings(batchEntriesMax: batchEntries ?? 256))
+        let entryBytes = [10, 300, 50][Int(seed % 3)]
+        var growth = BatchGrowth(from: 256)
         var (now, delivered) = (0.0, 0)
         while now < seconds * 1000 {
             if let change, now >= change.second * 1000 { limiter.rate = change.rate }
-            let allowance = pace.allowance(at: Int64(now))
-            let queued = arrivals.map { Int($0 * now / 1000) - delivered } ?? .max
+            let allowance = pace.allowance(at: Int64(now), grownTo: batchEntries == nil ? growth.entries : nil)
+            let queued = appended.map { Int($0(now / 1000)) - delivered } ?? .max
             if now > 30_000 { queueMax = max(queueMax, queued) }
+            if queued == 0 { pace.recordIdle(at: Int64(now)) }
             guard allowance.waitMilliseconds == 0, queued > 0 else {
                 now += Double(max(1, allowance.waitMilliseconds))
                 continue
             }
-            let (entries, started) = (min(queued, allowance.entries), now)
-            pace.chargeRateLimits(entries: entries, bytes: entries, at: Int64(now))
-            let isFailing = isDown(now / 1000, &random)
-            let isAdmitted = !isFailing && limiter.admits(entries, at: now + Double.random(in: 0...0.3, using: &random))
+            let fitting = (allowance.size ?? .max) / SizeLimit.size(entries: 1, bytes: entryBytes)
+            let entries = min(queued, allowance.entries, max(1, fitting))
+            let (bytes, started) = (entries * entryBytes, now)
+            pace.chargeRateLimits(entries: entries, bytes: bytes, at: Int64(now))
+            let isAdmitted =
+                !isDown(now / 1000, &random)
+                && limiter.admits(entries, at: now + Double.random(in: 0...0.3, using: &random))
             now += isAdmitted ? Double.random(in: 1...3, using: &random) : 0.5
             guard isAdmitted else {
-                refusals += 1
-                let asked = isFailing ? nil : limiter.refusal.retryAfterMilliseconds
-                let waits: ClosedRange<Int64>
-                if pace.mayBeRequestLimit(entries: entries, at: Int64(now)) {
-                    let wait = pace.refused(entries: entries, retryAfter: asked, at: Int64(now))
-                    waits = (wait - wait / 4)...wait
-                } else {
-                    pace.failed(at: Int64(now), isOverloaded: asked != nil)
-                    waits = 0...pace.backoffMaxMilliseconds
-                }
-                now += Double(max(asked ?? 0, Int64.random(in: waits, using: &random)))
+                refusedEntries += entries
+                let asked = limiter.retryAfterMilliseconds(at: now)
+                let wait = pace.refused(entries: entries, bytes: bytes, retryAfter: asked, at: Int64(now))
+                now += Double(max(asked ?? 0, Int64.random(in: (wait - wait / 4)...wait, using: &random)))
                 continue
             }
-            pace.succeeded(entries: entries, after: Int64(now) - Int64(started), at: Int64(now))
+            let milliseconds = Int64(now) - Int64(started)
+            pace.succeeded(entries: entries, bytes: bytes, after: milliseconds, at: Int64(now))
+            growth.succeeded(entries, after: milliseconds, timely: 1000, at: Int64(now))
             batches.append((started / 1000, entries))
             delivered += entries
         }
-    }
-
-    /// The full batches per second.
-    func fullBatchRate(_ seconds: Range<Double>) -> Double {
-        let full = batches.count { seconds.contains($0.at) && $0.entries == ReplaySettings.standard.batchEntriesMax }
-        return Double(full) / (seconds.upperBound - seconds.lowerBound)
     }
 
     /// The entries per second.
