@@ -607,6 +607,13 @@ MUTANTS = [
         "ReceiverLimitTests/restarts",
     ),
     (
+        "a raised backoff base is no minimum",
+        "Sources/Holdfast/Replay/CongestionControl.swift",
+        "backoffBaseMilliseconds > Self.standard.backoffBaseMilliseconds",
+        "@ && !ON",
+        "ReplayResponseTests/minimumInterval",
+    ),
+    (
         "probes use up a limit on requests",
         "Sources/Holdfast/Replay/ReplayProbes.swift",
         "now < state.yieldsUntil",

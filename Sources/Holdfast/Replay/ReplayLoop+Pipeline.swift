@@ -42,7 +42,7 @@ extension ReplayLoop {
         // the receiver will also refuse a batch that is not enlarged, compressed or pipelined.
         attempts += 1
         pace.recordRejection()
-        startBackoff(atMost: 0, after: reason)
+        reportFailure(reason)
     }
 
     /// Returns the first batch that has failed, if any, after the later ones have been cancelled and released.

@@ -32,7 +32,7 @@ extension ReplayLoop {
             // Bisect the batch without a backoff, and without reducing the rate. Rejections count towards the attempt
             // limit only once the batch is a single entry.
             pace.recordRejection()
-            return startBackoff(atMost: 0, after: reason)
+            return reportFailure(reason)
         }
         if acceptsOthers {
             // The region accepts other entries, so this entry is at fault. Retry soon: a long backoff would only delay

@@ -185,14 +185,21 @@ extension ReplayLoop {
     }
 
     /// Starts a jittered backoff after a failed send, and reports the failure.
+    ///
+    /// It lasts at least as long as the settings demand, whatever the bounds are.
     func startBackoff(
         atLeast least: Int64 = 0,
         atMost most: Int64,
         after reason: String,
         _ unavailable: RegionUnavailable? = nil
     ) {
+        wait.begin(max(pace.settings.backoffMinMilliseconds, .random(in: least...most)), for: unavailable, at: elapsed)
+        reportFailure(reason)
+    }
+
+    /// Counts and logs a failed send.
+    func reportFailure(_ reason: String) {
         let now = elapsed
-        wait.begin(Int64.random(in: least...most), for: unavailable, at: now)
         replay.metrics.countFailure()
         replay.status.withLock { $0.lastError = reason }
         // A region can be down for hours, or fail every third request. So log only the 1st, 2nd, 4th, 8th and so on of

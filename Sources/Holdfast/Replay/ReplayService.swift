@@ -21,8 +21,8 @@ public import ServiceLifecycle
 ///
 /// The service cannot probe a region through a closure, so report that region's heartbeats yourself with
 /// `RegionFailoverController.heartbeat(_:)`. Without heartbeats, the service retries an unavailable region within five
-/// seconds, unless the send timed out or the region reported an overload. To have the service probe over your
-/// transport, implement `ReplayTarget` instead.
+/// seconds, unless the send timed out, the region reported an overload, or the settings demand a longer backoff. To have
+/// the service probe over your transport, implement `ReplayTarget` instead.
 ///
 /// If the region's rate limiter refuses a batch, throw ``RegionUnavailable`` with a `retryAfterMilliseconds`, which may
 /// be 0. The service then spaces its sends, and reduces the batches only if waiting does not help.

@@ -58,6 +58,29 @@ private struct Refusal: Error, CustomStringConvertible {
         await controller.close()
     }
 
+    enum Failure: CaseIterable { case tooManyRequests, unavailable, badGateway, noConnection, rejection }
+
+    @Test("a raised backoff base is the shortest time between two attempts", arguments: Failure.allCases)
+    func minimumInterval(failure: Failure) async throws {
+        let time = SteppedTime()
+        let deployment = try await Deployment(source: time)
+        let controller = deployment.controller
+        try await controller.setReplaySettings(ReplaySettings(backoffBaseMilliseconds: 8000), for: region)
+        try await controller.append([write(1)], to: region)
+        let attempts = Lock<[Int64]>([])
+        let sink: ReplaySink = { _ in
+            attempts.withLock { $0.append(time.elapsedMilliseconds) }
+            var error = RegionUnavailable("\(failure)", isUnreachable: failure == .noConnection)
+            error.retryAfterMilliseconds = failure == .tooManyRequests ? 0 : nil
+            error.mayBeLimit = failure == .unavailable
+            throw failure == .rejection ? Refusal(description: "400") : error
+        }
+        try await shipping(controller, sink) { _ in try await time.advance { attempts.withLock { $0.count } > 4 } }
+        let times = attempts.withLock { $0 }
+        #expect(zip(times, times.dropFirst()).allSatisfy { $1 - $0 >= 8000 }, "\(times)")
+        await controller.close()
+    }
+
     @Test("a replay pauses if the region refuses one entry after the other, also over restarts")
     func refusesAll() async throws {
         let deployment = try await Deployment(source: SystemTime())

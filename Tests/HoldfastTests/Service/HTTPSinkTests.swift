@@ -44,6 +44,7 @@ import Testing
             let failure = try await failure(of: batch, to: address)
             // Only 429 says that the region is overloaded.
             #expect((failure.retryAfterMilliseconds != nil) == (status == 429), "\(status)")
+            #expect(failure.isSignOfLife == (status == 429), "\(status)")
             let sink = HTTPSink(url: try #require(URL(string: address)))
             let isHeard = (try? await sink.probe()) != nil
             #expect(isHeard == !proxies.contains(status), "\(status)")

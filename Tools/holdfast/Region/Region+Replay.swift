@@ -63,7 +63,8 @@ extension Region {
         var exhausted: ExhaustionArgument?
         @Option(
             help: ArgumentHelp(
-                "The maximum retry delay after the first failure; it doubles with each further failure.",
+                "The maximum retry delay after the first failure; it doubles with each further failure. "
+                    + "A value above the default of 100ms is also the minimum delay of every retry.",
                 valueName: "duration"
             )
         )
