@@ -240,6 +240,8 @@ class Trial:
         self.back, self.front, self.api = ports
         # A 503 is no sign of life, so these regions need a timeout that is longer than the gaps between their batches.
         self.suspect_after_ms = max(suspect_after_ms, 15_000 if row.status == 503 else 0)
+        # The manual demands four requests within the timeout of a limiter that counts the probes.
+        self.suspect_after_ms = max(self.suspect_after_ms, int(4000 / row.rate))
         self.programs = pathlib.Path(os.environ["HOLDFAST_PROGRAMS"]).resolve()
         self.receiver = Receiver(row, self.back)
         self.processes: list[subprocess.Popen[bytes]] = []

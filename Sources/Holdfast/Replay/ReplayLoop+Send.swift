@@ -146,11 +146,11 @@ extension ReplayLoop {
         let isRateLimited = hasMetRateLimit(attempt)
         if isRateLimited {
             let (entries, bytes) = (batch.entries.count, batch.entries.rawBytes)
-            let most = pace.refused(
-                entries: entries,
-                bytes: bytes,
-                retryAfter: cause.retryAfterMilliseconds,
-                at: elapsed
+            let asked = cause.retryAfterMilliseconds
+            // Retry before a probe is due, which would take the request that the batch is waiting for.
+            let most = min(
+                pace.refused(entries: entries, bytes: bytes, retryAfter: asked, at: elapsed),
+                queues.suspectAfterMilliseconds / 3
             )
             startBackoff(atLeast: most - most / 4, atMost: most, after: cause.description, cause)
             // A heartbeat does not show that the limit has room again.

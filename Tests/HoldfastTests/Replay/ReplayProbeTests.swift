@@ -131,6 +131,24 @@ private final class LimitedTarget: ReplayTarget {
         await controller.close()
     }
 
+    @Test("the retries after a 429 leave no room for a probe, even if suspectAfter is short") func shortDeadline()
+        async throws
+    {
+        let time = SteppedTime(napMillisecondsMax: 1000)
+        let deployment = try await Deployment(suspectAfterMilliseconds: 6000, source: time)
+        let target = LimitedTarget(status: 429, retryAfter: 0)
+        let service = ReplayService(deployment.controller, sinks: [region: target])
+        let running = Task { try await service.run() }
+        try await until { target.probes.withLock { $0 } == 1 }
+        try await deployment.controller.append([write(1)], to: region)
+        try await until { service.status(of: region)?.failures ?? 0 > 0 }
+        try await time.advance(tasks: 2) { service.status(of: region)?.failures ?? 0 > 20 }
+        #expect(target.probes.withLock { $0 } == 1)
+        service.shutDown()
+        try await running.value
+        await deployment.controller.close()
+    }
+
     @Test("a send that hangs since an outage begins again as soon as the region answers") func hanging() async throws {
         let deployment = try await Deployment(suspectAfterMilliseconds: 4000)
         let (controller, time) = (deployment.controller, deployment.time)
