@@ -14,11 +14,18 @@ extension Logger {
     package func logPrimaryChange(_ event: FailoverEvent, by caller: String) {
         guard let region = event.region, let lead = event.lead else { return }
         let (missing, dead) = (lead.pending.entries, lead.pending.dead)
+        // A switchover waits for the old primary's outbox, whereas a failover knows nothing of it.
+        var outbox = ""
+        if case .promoted = event.kind {
+            outbox =
+                ". If '\(lead.replaced)' has an outbox, that may hold more writes; its last known size is in that region's "
+                + "metric holdfast_queue_entries"
+        }
         log(
             level: dead > 0 || lead.pending.needsResync ? .warning : .notice,
             """
             Region '\(region)' is now the primary, replacing '\(lead.replaced)': epoch \(lead.epoch); missing \
-            writes: \(missing) queued, \(dead) dead letters; decided by \(caller)
+            writes: \(missing) queued, \(dead) dead letters; decided by \(caller)\(outbox)
             """,
             metadata: [
                 "holdfast.region": "\(region)", "holdfast.replaced": "\(lead.replaced)",
