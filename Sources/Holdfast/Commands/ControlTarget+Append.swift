@@ -7,6 +7,21 @@ package import ReplayStore
 // so they run as a `FailoverCommand` even on a local store, where a plain append bypasses the commands.
 
 extension ControlTarget {
+    /// The regions that get an append from the outbox of `sender`, as far as this process knows them.
+    package func regions(except sender: RegionID) throws(HoldfastError) -> [RegionID] {
+        let all = try localMachine().configuration.regions
+        guard all.contains(sender) else { throw .unknownRegion(sender) }
+        guard all.count > 1 else {
+            throw .invalid(field: "except", "The deployment has no other region than '\(sender)'. Add one first.")
+        }
+        return all.filter { $0 != sender }
+    }
+
+    /// The regions that are not among `known`.
+    ///
+    /// A replica that lags learns of a new region only while it applies its append, and must then repeat it for that one.
+    package func regionsAdded(to known: [RegionID]) -> [RegionID] { regions.filter { !known.contains($0) } }
+
     /// Compresses the writes into frames, builds a command from them with `command`, and executes it.
     func perform(
         appending writes: [OutstandingWrite],

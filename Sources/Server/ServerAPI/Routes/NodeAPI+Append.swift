@@ -8,6 +8,7 @@ extension NodeAPI {
     /// Queues the writes in the body of a request.
     func append(_ request: APIRequest) async throws -> APIResponse {
         let (writes, areEntries) = try Self.writes(in: request)
+        guard request.query["except"] == nil else { return try await appendFromRegion(writes, areEntries, request) }
         let regions = try request.query.regions()
         let epoch = try request.query.number("epoch")
         guard request.via == nil, !areEntries else {
@@ -15,6 +16,22 @@ extension NodeAPI {
         }
         let target = try backend.requireTarget()
         return Self.response(try await target.append(writes, to: regions, ifEpoch: epoch, waitMilliseconds: 0, as: nil))
+    }
+
+    /// Queues writes for all regions except their sender.
+    @inline(never) private func appendFromRegion(_ writes: AppendWrites, _ areEntries: Bool, _ request: APIRequest)
+        async throws -> APIResponse
+    {
+        guard request.query["region"] == nil else { throw BadRequest("Give either 'region' or 'except'.") }
+        let (sender, epoch) = (try request.query.region("except"), try request.query.number("epoch"))
+        let target = try backend.requireTarget()
+        let others = try target.regions(except: sender)
+        var receipts = try await appendDelivery(writes, areEntries, via: request.via, to: others, epoch)
+        let added = target.regionsAdded(to: others + [sender])
+        if !added.isEmpty {
+            receipts += try await appendDelivery(writes, areEntries, via: request.via, to: added, epoch)
+        }
+        return Self.response(receipts)
     }
 
     /// Queues writes that come from another queue, and checks that they are not in a loop.
