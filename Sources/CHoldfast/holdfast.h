@@ -69,7 +69,11 @@ typedef void holdfast_log_fn(uintptr_t context, int syslog_level, const char *li
 //   "sinks"      The HTTP receivers to which the leader delivers, such as {"eu":"https://eu.example/writes"}. Give all
 //                members the same ones. In place of a URL, a region can have an object with "url", and optionally
 //                "headers" (an object), "headers-file", and the PEM files "authority", "certificate" and "key".
-//   "heartbeat"  The region that this member serves. While the member runs, it sends that region's heartbeats.
+//   "controller" Makes this plug a region's outbox, which takes leases from a failover controller elsewhere: see
+//                holdfast_begin_write. It is an object with "region", which is this member's region, the controller's
+//                base "url", and optionally the other keys of a sink.
+//   "heartbeat"  The region that this member serves, by default that in "controller". While the member runs, it sends
+//                that region's heartbeats to its own cluster.
 //   "logLevel"   "trace", "debug", "info" (the default), "notice", "warning", "error" or "critical".
 //
 // `log` gets all messages of this member, with `log_context`. If it is NULL, they go to standard error. After an error,
@@ -161,6 +165,23 @@ holdfast_error *holdfast_check_append(holdfast_plug *plug, const holdfast_write 
 holdfast_error *holdfast_apply_append(holdfast_plug *plug, uint64_t index, int64_t time_ms,
                                       const holdfast_write *writes, size_t write_count, const char *const *regions,
                                       size_t region_count);
+
+// ---- Leases
+//
+// With the option "controller", the member renews its region's lease with POST /lead. It does so only while its own
+// entries pass through your log, and after the request `create`, so a region that cannot commit falls silent. It logs
+// each new reason for a failed request once. Its own plug refuses requests for leases and failovers.
+
+// Begins a client's write, and stores the lease's epoch in *epoch, unless that is NULL. Does not block.
+//
+// On success, commit the write within half of the lease's duration, and then call holdfast_end_write. Without a lease,
+// the error is "notLeader". Its message says why, and "region" in its JSON is the last known primary, if there is one.
+// A promoted region gets this error until it has received the writes of the previous primary.
+holdfast_error *holdfast_begin_write(holdfast_plug *plug, uint64_t *epoch);
+
+// Ends a write, once your engine has committed it or has given up. Call it exactly once for each successful call of
+// holdfast_begin_write, on any thread, because a switchover waits for it. Does not block, and does nothing for NULL.
+void holdfast_end_write(holdfast_plug *plug);
 
 // ---- Durability and snapshots
 //

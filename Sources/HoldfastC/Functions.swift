@@ -107,6 +107,21 @@ nonisolated(unsafe) private let versionText = unsafe strdup(programVersion)
     }
 }
 
+@c @implementation public func holdfast_begin_write(_ plug: OpaquePointer?, _ epoch: UnsafeMutablePointer<UInt64>?)
+    -> CError?
+{
+    unsafe withMember(plug) { (member) throws(HoldfastError) in
+        guard let keeper = member.keeper else { throw .invalidArgument("the plug has no option \"controller\"") }
+        if let failure = member.plug.replica.stateMachine.failure { throw failure }
+        let granted = try keeper.beginWriteNow()
+        unsafe epoch?.pointee = granted
+    }
+}
+
+@c @implementation public func holdfast_end_write(_ plug: OpaquePointer?) {
+    try? unsafe Handle.of(plug).withMember { $0.keeper?.endWrite() }
+}
+
 @c @implementation public func holdfast_sync(_ plug: OpaquePointer?, _ index: UnsafeMutablePointer<UInt64>?) -> CError?
 {
     unsafe withMember(plug) { (member) throws(HoldfastError) in

@@ -1,3 +1,4 @@
+private import HTTPTransport
 internal import Holdfast
 private import HoldfastCurl
 private import HoldfastPlatform
@@ -6,9 +7,12 @@ private import HoldfastTextFormats
 internal import Logging
 internal import RaftApply
 
-/// A plug with what a Swift application would run beside it: the deliveries, the control socket and the heartbeats.
+/// A plug with what a Swift application would run beside it: the deliveries, the control socket, the heartbeats and
+/// the lease.
 final class Member: Sendable {
     let plug: RaftPlug
+    /// Nil without the option "controller".
+    let keeper: LeadKeeper?
     private let options: MemberOptions
     private let callbacks: Callbacks
     /// All threads of the host share one session, and so its claims of queues.
@@ -23,7 +27,8 @@ final class Member: Sendable {
     static func open(_ options: MemberOptions, loggingTo output: HostLog.Output?) throws(HoldfastError) -> Member {
         // libdispatch traps if it cannot create its event loop.
         try system { () throws(SystemError) in try FileDescriptors.checkAvailable(descriptorsNeeded) }
-        if !options.sinks.isEmpty { CurlClient.prepare(usesTLS: options.sinks.values.contains(where: \.usesTLS)) }
+        let servers = options.sinks.values + [options.controller?.address].compactMap(\.self)
+        if !servers.isEmpty { CurlClient.prepare(usesTLS: servers.contains(where: \.usesTLS)) }
         let callbacks = Callbacks()
         let handler = HostLog(output: output, callbacks: callbacks, logLevel: options.logLevel)
         let logger = Logger(label: "holdfast") { _ in handler }
@@ -56,12 +61,17 @@ final class Member: Sendable {
                 options.heartbeat ?? target.machine?.configuration.local
             }
         }
+        keeper = options.controller.map { [plug] address, region in
+            LeadKeeper(outbox: plug, region: region, controller: address.address.shown, ask: address.leaseClient.lease)
+        }
         let controller = ReplicatedController(plug)
         let target = controller.target(metrics: PlugMetrics.source(controller, deliveries))
         session = ControlSession(by: "the application") { target }
-        services = Task {
+        services = Task { [keeper] in
             await withDiscardingTaskGroup { group in
                 group.addTask { await controller.listen(as: target) }
+                // The keeper ends only for an error that an HTTP client does not throw.
+                if let keeper { group.addTask { try? await keeper.run() } }
                 if let region = options.heartbeat { await Self.sendHeartbeats(of: region, to: controller) }
             }
         }

@@ -12,8 +12,10 @@ struct MemberOptions: Sendable {
     let heartbeat: RegionID?
     let logLevel: Logger.Level
     private(set) var sinks: [RegionID: Receiver] = [:]
+    /// The controller from which an outbox takes its leases, and this member's region there.
+    let controller: (address: Receiver, region: RegionID)?
 
-    private static let keys = ["path", "cluster", "name", "sinks", "heartbeat", "logLevel"]
+    private static let keys = ["path", "cluster", "name", "sinks", "controller", "heartbeat", "logLevel"]
 
     init(parsing text: String) throws(HoldfastError) {
         do throws(JSONError) {
@@ -39,24 +41,40 @@ struct MemberOptions: Sendable {
         guard RegionID(utf8: name.utf8) != nil else {
             throw JSONError("\"name\" does not have 1 to 63 characters from A-Z a-z 0-9 . _ -")
         }
-        heartbeat = try fields.optional("heartbeat")
+        controller = try fields.optional("controller", JSONFields.self).map { (table) throws(JSONError) in
+            let address = try Self.receiver(
+                table.json,
+                "\"controller\"",
+                at: ["controller"],
+                in: directory,
+                otherKeys: ["region"]
+            )
+            return (address, try table.required("region"))
+        }
+        heartbeat = try fields.optional("heartbeat") ?? controller?.region
         logLevel = try fields.choice("logLevel", by: \Logger.Level.rawValue) ?? .info
         for (name, sink) in try fields.optional("sinks", JSONFields.self)?.all ?? [] {
             guard let region = RegionID(utf8: name.utf8) else {
                 throw JSONError("a key of \"sinks\" is not \(RegionID.form)")
             }
-            sinks[region] = try Self.receiver(sink, of: name, in: directory)
+            sinks[region] = try Self.receiver(sink, "the sink '\(name)'", at: ["sinks", name], in: directory)
         }
     }
 
-    private static func receiver(_ sink: JSON, of region: String, in directory: String) throws(JSONError) -> Receiver {
+    private static func receiver(
+        _ sink: JSON,
+        _ what: String,
+        at path: [String],
+        in directory: String,
+        otherKeys: [String] = []
+    ) throws(JSONError) -> Receiver {
         let table = sink.stringValue == nil ? sink : .object([("url", sink)])
-        let fields = try object(table, "the sink '\(region)'", keys: Receiver.settingKeys)
+        let fields = try object(table, what, keys: Receiver.settingKeys + otherKeys)
         let settings = Dictionary(fields.all.filter { !$0.1.isNull }) { first, _ in first }
         do throws(SettingMistake) {
-            return try Receiver.parse(settings, written: table, at: ["sinks", region], in: directory)
+            return try Receiver.parse(settings, written: table, at: path, in: directory)
         } catch {
-            throw JSONError("in the sink '\(region)', \(error.text)")
+            throw JSONError("in \(what), \(error.text)")
         }
     }
 

@@ -73,8 +73,8 @@ import Testing
 
     @Test("it exports exactly the promised functions, and needs no library of Swift") func exports() async throws {
         let promised = [
-            "apply", "apply_append", "call", "check_append", "close", "connect", "copy_for_rollback", "free", "open",
-            "proposed", "restore", "snapshot", "sync", "version",
+            "apply", "apply_append", "begin_write", "call", "check_append", "close", "connect", "copy_for_rollback",
+            "end_write", "free", "open", "proposed", "restore", "snapshot", "sync", "version",
         ]
         let library = "'\(Self.prefix)/lib/libholdfast.so'"
         let symbols = try await run("nm -D --extern-only --defined-only --format=just-symbols \(library)").lines

@@ -78,13 +78,14 @@ extension RegionFailoverController {
         let clock = clock
         let isDue = failover.millisecondsSinceStored(now: clock.now) >= max(1, interval)
         if !isDue, try failover.tickInMemory() { return expired }
+        let skipped = LocalQueues(self).regionsWithoutLeaseRequests
         let outcome = try await store.transact { (transaction) throws(HoldfastError) in
             // Force a commit even if nothing else changes, so that the store records how long each region has been
             // silent.
             if isDue { transaction.forceCommit() }
             let now = clock.now
             let outcome = try transaction.decide(now: now) { (machine, pending) throws(FailoverError) in
-                .events(try machine.tickAndReplace(pending, now: now))
+                .events(try machine.tickAndReplace(pending, skipping: skipped, now: now))
             }
             transaction.attribute(outcome.events, to: .detector)
             return outcome
@@ -97,7 +98,10 @@ extension RegionFailoverController {
     func finishOverdueChange() async throws(HoldfastError) -> [FailoverEvent] {
         guard let step = leases.overdueStep(failover.committed, now: now) else { return [] }
         do throws(HoldfastError) {
-            let command = step.caused(by: .detector, version: FailoverCommand.versionMax)
+            let command = try await LocalQueues(self).avoidingSkippedSuccessor(step).caused(
+                by: .detector,
+                version: FailoverCommand.versionMax
+            )
             return try await execute(command, by: LeadCause.detector.caller).events
         } catch {
             // `illegalTransition` means that another task has already completed or aborted the change of primary.
@@ -296,11 +300,14 @@ extension FailoverMachine {
     /// primary.
     fileprivate mutating func tickAndReplace(
         _ pending: [RegionID: QueueSummary],
+        skipping skipped: Set<RegionID>,
         now: Timestamp
     ) throws(FailoverError) -> [FailoverEvent] {
         let events = tick(now: now)
         let primary = try status(of: actingPrimary)
-        guard configuration.automaticFailover, primary.state == .suspect else { return events }
+        guard configuration.automaticFailover, primary.state == .suspect, skippedSuccessors(skipped).isEmpty else {
+            return events
+        }
         do throws(FailoverError) {
             if leases.needsClosing {
                 if leases.closing?.isHandover ?? true {

@@ -19,8 +19,10 @@ extension ControlTarget {
     /// Handles a lease request: records it as a heartbeat, advances any pending change of primary, and grants or
     /// refuses the lease.
     package func lease(_ request: LeaseRequest) async throws(HoldfastError) -> Lease {
+        try checkIsController()
         let region = request.region
         guard try localMachine().configuration.regions.contains(region) else { throw .unknownRegion(region) }
+        leases.recordRequest(of: region)
         // Ignore errors from storing the heartbeat and from advancing a pending change, for example on a full disk. The
         // response is correct without them, and the next request retries them.
         _ = try? await perform(.heartbeat(region), adding: [])
@@ -33,6 +35,7 @@ extension ControlTarget {
         let known = try localMachine()
         var lease = Lease(known.lease(for: region) == nil ? known : try await linearizableMachine(), for: region)
         if lease.validMilliseconds > 0, lease.lead.epoch > 1 { lease.backlog = try await backlog(of: lease.lead) }
+        leases.recordResponse(lease)
         return lease
     }
 
@@ -53,6 +56,7 @@ extension ControlTarget {
 
     /// Long-polls for the primary: returns once the epoch exceeds `epoch`, or when the timeout expires.
     package func lead(after epoch: UInt64?, within milliseconds: Int64) async throws(HoldfastError) -> Lead {
+        try checkIsController()
         let deadline = Deadline(after: milliseconds, on: source.polling)
         while true {
             let version = leases.promotions.version(of: nil)

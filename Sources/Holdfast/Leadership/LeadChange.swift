@@ -44,6 +44,7 @@ package struct LeadChange {
     package consuming func run(_ command: FailoverCommand, within: Int64 = withinMilliseconds)
         async throws(HoldfastError) -> Promotion
     {
+        try target.checkIsController()
         do throws(HoldfastError) {
             if target.machine?.leases.needsClosing != true {
                 return try await execute(command: command).promotion
@@ -108,6 +109,7 @@ package struct LeadChange {
     package func finishAtOnce(_ number: UInt64, of failed: RegionID, ifEpoch: UInt64? = nil) async throws(HoldfastError)
         -> Promotion
     {
+        try target.checkIsController()
         let machine = try await target.linearizableMachine()
         // The epoch cannot change while the failover stays pending, so it need not be checked again in the command.
         try mappingFailoverErrors { () throws(FailoverError) in try machine.checkEpoch(ifEpoch) }

@@ -1,7 +1,7 @@
 private import HoldfastPlatform
 public import Logging
 public import RegionFailover
-internal import ReplayStore
+package import ReplayStore
 
 #if ServiceLifecycleSupport
 public import ServiceLifecycle
@@ -36,12 +36,30 @@ public final class LeadKeeper: Sendable {
         var writes = 0
         /// Why the last lease request failed; nil if it succeeded.
         var failure: String?
+        /// The reasons for which requests have failed since the last success, all of which were logged.
+        var reasons: Set<String> = []
         /// The number of lease requests that have timed out since the controller last responded.
         var timeouts = 0
     }
 
+    /// What a keeper knows about its lease.
+    package struct Status: Sendable, Hashable {
+        /// Whether a write may begin.
+        package var isHeld = false
+        package var waitsForBacklog = false
+        var lead: Lead?
+        var failure: String?
+
+        package init() {}
+    }
+
+    /// Bounds the log of an outage whose errors all have different texts.
+    private static let reasonsMax = 32
+
     /// The region of this process.
     public let region: RegionID
+    /// Returns whether to send a request, or throws the reason why this process must stay silent.
+    private let mayAsk: @Sendable () throws -> Bool
     private let ask: @Sendable (LeaseRequest) async throws -> Lease
     private let isDrained: @Sendable () async throws -> Bool
     private let time: any TimeSource
@@ -91,7 +109,7 @@ public final class LeadKeeper: Sendable {
     /// - Parameters:
     ///   - region: The region of this process.
     ///   - time: A monotonic clock that also runs while the machine is suspended. The wall clock is not used.
-    ///   - logger: Receives a warning when requests begin to fail.
+    ///   - logger: Receives a warning for each new reason for which requests fail.
     ///   - ask: Delivers a request to ``DeploymentController/lease(_:)``, and returns the response to that same
     ///     request, never a cached one. It must return promptly when its task is cancelled.
     ///   - isDrained: Returns whether everything that the region has committed is in the queues.
@@ -106,7 +124,7 @@ public final class LeadKeeper: Sendable {
     }
 
     /// Creates a keeper with your own transport; see ``init(_:region:waitsForBacklog:isDrained:)`` for the option.
-    public init(
+    public convenience init(
         region: RegionID,
         time: any TimeSource = SystemTime(),
         logger: Logger = Logger(label: "holdfast"),
@@ -114,8 +132,39 @@ public final class LeadKeeper: Sendable {
         ask: @escaping @Sendable (LeaseRequest) async throws -> Lease,
         isDrained: @escaping @Sendable () async throws -> Bool = { true }
     ) {
+        self.init(
+            region: region,
+            time: time,
+            logger: logger,
+            waitsForBacklog: waitsForBacklog,
+            mayAsk: { true },
+            ask: ask,
+            isDrained: isDrained
+        )
+    }
+
+    package init(
+        region: RegionID,
+        time: any TimeSource,
+        logger: Logger,
+        waitsForBacklog: Bool,
+        mayAsk: @escaping @Sendable () throws -> Bool,
+        ask: @escaping @Sendable (LeaseRequest) async throws -> Lease,
+        isDrained: @escaping @Sendable () async throws -> Bool
+    ) {
         (self.region, self.time, self.logger, self.ask, self.isDrained) = (region, time, logger, ask, isDrained)
         self.waitsForBacklog = waitsForBacklog
+        self.mayAsk = mayAsk
+    }
+
+    package var status: Status {
+        let state = state.withLock { $0 }
+        var status = Status()
+        status.isHeld = state.grant.map { time.elapsedMilliseconds < $0.until } ?? false
+        status.waitsForBacklog = waitsForBacklog && state.response?.backlog != nil
+        status.lead = state.response?.lead
+        status.failure = state.failure
+        return status
     }
 
     /// The primary and the epoch in the controller's latest response; nil before the first one.
@@ -147,9 +196,17 @@ public final class LeadKeeper: Sendable {
         -> Value
     {
         let epoch = if let epoch = beginWrite() { epoch } else { try await beginWrite(within: waitMilliseconds) }
-        defer { state.withLock { $0.writes -= 1 } }
+        defer { endWrite() }
         return try await body(epoch)
     }
+
+    /// Begins a write without waiting, and returns its epoch; ``endWrite()`` must follow.
+    package func beginWriteNow() throws(HoldfastError) -> UInt64 {
+        guard let epoch = beginWrite() else { throw refusal(state.withLock { $0 }) }
+        return epoch
+    }
+
+    package func endWrite() { state.withLock { $0.writes = max(0, $0.writes - 1) } }
 
     /// Counts a write as in flight and returns the lease's epoch; nil if there is no lease, or half of it has elapsed.
     private func beginWrite() -> UInt64? {
@@ -182,11 +239,13 @@ public final class LeadKeeper: Sendable {
         } else if waitsForBacklog, let backlog = state.response?.backlog {
             reason = "it was promoted, and must first apply its queue of \(backlog) writes. See 'holdfast queues STORE'"
         } else {
-            reason =
-                "it has no lease. "
-                + "\(state.failure ?? "The controller has not responded in time, or run() is not running")"
+            let known = state.response.map { " (the last known primary is '\($0.lead.region)')" } ?? ""
+            let silence =
+                state.failure == nil ? ". The controller has not responded in time, or run() is not running" : ""
+            reason = "it has no lease\(known)\(silence)"
         }
-        let message = "Region '\(region)' wrote nothing: \(reason)."
+        let failure = state.failure.map { " The last lease request failed: \($0)" + ($0.hasSuffix(".") ? "" : ".") }
+        let message = "Region '\(region)' wrote nothing: \(reason).\(failure ?? "")"
         return HoldfastError(code: .notLeader, message: message, region: state.response?.lead.region)
     }
 
@@ -234,9 +293,11 @@ public final class LeadKeeper: Sendable {
     private func renew(_ request: LeaseRequest, sentAt sent: Int64) async throws -> Lease? {
         defer { responses.wake(region) }
         do {
+            guard try mayAsk() else { return nil }
             let response = try await requestLease(with: request)
             state.withLock { state in
                 (state.response, state.failure, state.timeouts) = (response, nil, 0)
+                state.reasons = []
                 if waitsForBacklog, response.backlog != nil {
                     state.grant = nil
                 } else if response.validMilliseconds > 0 {
@@ -249,11 +310,13 @@ public final class LeadKeeper: Sendable {
         } catch let error as HoldfastError where error.code == .unknownRegion {
             throw error
         } catch {
-            let isFirst = state.withLock { state in
-                defer { state.failure = "The last lease request failed: \(error)" }
-                return state.failure == nil
+            // The numbers in a message, such as durations, differ between failures that have the same reason.
+            let reason = "\((error as? RegionUnavailable)?.status ?? 0)" + "\(error)".filter { !$0.isNumber }
+            let isNew = state.withLock { state in
+                state.failure = "\(error)"
+                return state.reasons.count < Self.reasonsMax && state.reasons.insert(reason).inserted
             }
-            guard isFirst, !Task.isCancelled else { return nil }
+            guard isNew, !Task.isCancelled else { return nil }
             logger.warning(
                 "A lease request failed; retrying",
                 metadata: ["holdfast.region": "\(region)", "holdfast.error": "\(error)"]

@@ -13,6 +13,10 @@ package final class LeaseTracker: Sendable {
         var seen: (epoch: UInt64, number: UInt64, at: Int64)?
         /// The last lease request of each process of the acting primary and when it arrived, by process ID.
         var holders: [UInt64: (request: LeaseRequest, at: Int64)] = [:]
+        /// When each region last requested a lease from this process.
+        var requestedAt: [RegionID: Int64] = [:]
+        /// When the last lease ends that this process has granted to a primary without a backlog.
+        var grantedUntil = Int64.min
     }
 
     /// How long the initiator of a failover has to complete it after the leases have expired, in milliseconds.
@@ -28,6 +32,21 @@ package final class LeaseTracker: Sendable {
     let handovers = Atomic(0)
 
     package init(_ time: any TimeSource) { self.time = time }
+
+    /// How long ago each region last requested a lease from this process, in milliseconds.
+    package var requestAges: [RegionID: Int64] {
+        state.withLock { [now = time.elapsedMilliseconds] in $0.requestedAt.mapValues { now - $0 } }
+    }
+
+    /// Whether the primary can write under a lease from this process.
+    package var isGranted: Bool { state.withLock { time.elapsedMilliseconds < $0.grantedUntil } }
+
+    func recordRequest(of region: RegionID) { state.withLock { $0.requestedAt[region] = time.elapsedMilliseconds } }
+
+    func recordResponse(_ lease: Lease) {
+        guard lease.validMilliseconds > 0, lease.backlog == nil else { return }
+        state.withLock { $0.grantedUntil = time.elapsedMilliseconds + lease.validMilliseconds }
+    }
 
     /// The remaining wait for the leases to expire, in milliseconds; negative once they have expired.
     ///

@@ -53,6 +53,8 @@ public struct RegionUnavailable: Error, Sendable, Hashable, CustomStringConverti
     package var isSignOfLife = false
     /// Whether the status is 503, with which some rate limiters refuse a request too.
     package var mayBeLimit = false
+    /// The status of the response to a lease request, by which its failures are told apart.
+    package var status: Int?
 
     /// Whether the region may have refused the request because of its load.
     var isRefusal: Bool { !isUnreachable && (mayBeLimit || retryAfterMilliseconds != nil) }

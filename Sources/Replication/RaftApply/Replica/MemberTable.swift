@@ -23,6 +23,8 @@ package struct MemberHealth: Sendable, Hashable, Codable {
     var firstSessionIndex: UInt64?
     /// True while a plug does the leader's work; a log that the replicas read themselves names its leader.
     package var isLeading: Bool?
+    /// How long ago each region last requested a lease from the member, in milliseconds; nil while leases are off.
+    var leaseRequestAges: [String: Int64]?
 
     /// Other releases read and write this JSON, so a key never changes, and a new property must be optional.
     private enum CodingKeys: String, CodingKey {
@@ -36,6 +38,7 @@ package struct MemberHealth: Sendable, Hashable, Codable {
         case hasLostCommands = "hasLostCommands"
         case firstSessionIndex = "firstSessionIndex"
         case isLeading = "isLeading"
+        case leaseRequestAges = "leaseRequestAges"
     }
 
     /// How long the member's work takes: the age of its unfinished work, or the mean of its recent slow operations.

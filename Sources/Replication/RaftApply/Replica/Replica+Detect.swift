@@ -89,13 +89,33 @@ extension Replica {
         try await finishOverdueChange(session)
     }
 
+    /// The regions that have stopped requesting leases, by this member's own record and the reports of the others.
+    var regionsWithoutLeaseRequests: Set<RegionID> {
+        guard let machine = stateMachine.machine, machine.configuration.leaseMilliseconds != nil else { return [] }
+        let table = condition.withLock { $0.table }
+        // A member of an earlier release may be receiving the requests without reporting them.
+        guard table.live.allSatisfy({ $0.health?.leaseRequestAges != nil }) else { return [] }
+        var ages = leases.requestAges
+        for report in table.others.map(\.report) {
+            let since = max(0, clock.now.time.milliseconds(since: Timestamp(milliseconds: report.at)))
+            for (name, age) in report.health?.leaseRequestAges ?? [:] {
+                guard let region = RegionID(utf8: name.utf8) else { continue }
+                ages[region] = min(ages[region] ?? .max, age &+ since)
+            }
+        }
+        return machine.regionsWithoutLeaseRequests(ages, ageMin: options.reportMillisecondsMax)
+    }
+
     /// Completes or aborts a change of primary whose initiator has gone away.
     func finishOverdueChange(_ session: ReplicaSession) async throws(HoldfastError) {
         guard let machine = stateMachine.machine, let step = leases.overdueStep(machine, now: clock.now.time) else {
             return
         }
-        let command = step.caused(by: .detector, version: stateMachine.version)
-        guard case .promotion(let promotion) = try await session.execute(command) else { return }
+        let chosen = try await ReplicatedQueues(ReplicatedController(self)).avoidingSkippedSuccessor(step)
+        let outcome = try await session.execute(chosen.caused(by: .detector, version: stateMachine.version))
+        // Once the failover names its successor, its completion cannot be told from that of an operator's.
+        if case .closing(.failover) = chosen { duties.withLock { $0.automaticFailovers += 1 } }
+        guard case .promotion(let promotion) = outcome else { return }
         if machine.leases.closing?.kind == .automaticFailover { duties.withLock { $0.automaticFailovers += 1 } }
         for event in promotion.events { options.logger.logPrimaryChange(event, by: LeadCause.detector.caller) }
     }
@@ -103,7 +123,8 @@ extension Replica {
     /// Promotes another region if the acting primary is suspect and automatic failover is on.
     private func replacePrimary(_ session: ReplicaSession) async throws(HoldfastError) {
         guard let machine = stateMachine.machine, machine.configuration.automaticFailover,
-            let primary = try? machine.status(of: machine.actingPrimary), primary.state == .suspect
+            let primary = try? machine.status(of: machine.actingPrimary), primary.state == .suspect,
+            machine.skippedSuccessors(regionsWithoutLeaseRequests).isEmpty
         else { return }
         // Try the failover on a copy of the failover machine first, because even a refused command would add an entry
         // to the log.

@@ -10,8 +10,12 @@ extension Replica {
     ///
     /// Every member reports in each round, so this costs no request.
     package var logOutage: HoldfastError? {
+        logOutage(after: max(MemberTable.silentMillisecondsMax, options.reportMillisecondsMax))
+    }
+
+    func logOutage(after milliseconds: Int64) -> HoldfastError? {
         let silence = clock.steadyMilliseconds - condition.withLock { $0.reportedAt ?? $0.startedAt }
-        guard silence > max(MemberTable.silentMillisecondsMax, options.reportMillisecondsMax) else { return nil }
+        guard silence > milliseconds else { return nil }
         return HoldfastError(
             code: .logUnavailable,
             message:
@@ -27,6 +31,8 @@ extension Replica {
         }
         var health = await Health(stateMachine.store, machine, consumers, gauges, now: clock.now.time)
         health.failure = stateMachine.failure ?? health.failure ?? logOutage
+        health.skippedSuccessors = machine.skippedSuccessors(regionsWithoutLeaseRequests)
+        health.outbox = outbox.withLock { $0 }?.status
         do throws(HoldfastError) {
             try checkNotWaitingForSpace()
             try checkRoomForAppend(of: 64 << 10)
@@ -42,6 +48,7 @@ extension Replica {
         guard store.options.metrics.isCollected else { return }
         gauges.report(.stopped, stateMachine.failure != nil)
         gauges.report(.logReachable, logOutage == nil)
+        for gauge in outbox.withLock({ $0 })?.status.gauges ?? [] { gauges.report(gauge.name, gauge.value) }
         _ = await deploymentHealth()
         guard let queues = try? await store.statistics(), let limits = try? await store.totalLimits() else { return }
         gauges.report(queues, limits, now: clock.now.time)

@@ -61,6 +61,9 @@ extension Replica {
         health.heldIndex = transfer.index.map { max($0, stored.synced) }
         health.snapshotFailure = transfer.failure
         health.log = growth.withLock { $0.summary }
+        if stateMachine.machine?.configuration.leaseMilliseconds != nil {
+            health.leaseRequestAges = Dictionary(uniqueKeysWithValues: leases.requestAges.map { ($0.rawValue, $1) })
+        }
         if case .callbacks = source {
             health.firstSessionIndex = stateMachine.holder.published.firstSessionIndex
             if isLeading { health.isLeading = true }

@@ -93,6 +93,8 @@ public final class Replica: Sendable {
     /// The allocator of identities for writes that are appended without one; nil until the first such append.
     let identityAllocator = Lock<IdentityAllocator?>(nil)
     let servedBatches = Lock<[RegionID: ServedBatch]>([:])
+    /// Set once this plug is one region's outbox.
+    let outbox = Lock<Outbox?>(nil)
     /// Held while entries are applied, and while another store replaces the current one.
     let storeChanges = AsyncSemaphore(1)
 

@@ -28,6 +28,9 @@ package struct Receiver: Sendable, Equatable {
         return named
     }
 
+    /// A client of the controller that has this base URL.
+    package var leaseClient: HTTPLeaseClient { HTTPLeaseClient(sink) }
+
     private var sink: HTTPSink {
         var sink = HTTPSink(address)
         (sink.headers, sink.headersPath, sink.headersSetting, sink.tls) = (headers, headersPath, headersSetting, tls)

@@ -135,6 +135,8 @@ package struct ClusterStatus: Decodable {
     var actingPrimary: String?
     /// Whether the deployment was restored from before a change of primary, and grants no lease yet.
     var awaitsPrimary: Bool?
+    /// The regions that could replace the suspect primary if they had not stopped requesting leases.
+    var skippedSuccessors: [String]?
     var configuration: Configuration?
     var replicas: [Replica]
     var regions: [Region]

@@ -28,6 +28,7 @@ extension NodeAPI {
         library.add(to: &exposition, regions: view.queues.map(\.region), isSending: backend.isSending)
         stored?.add(to: &exposition, view.machine?.statuses ?? [], now: backend.time, namesRows: namesRows)
         addDeployment(view, to: &exposition)
+        addPrimary(view, hasWAL: !facts.databases.isEmpty, to: &exposition)
         addProblems(view, stored?.comparison, to: &exposition)
         if let disk = facts.space {
             exposition.add("holdfast_disk_free_bytes", "The free space on the disk of this node.", disk.free)
@@ -83,14 +84,6 @@ extension NodeAPI {
             "1 if automatic failover is on.",
             view.machine?.configuration.automaticFailover == true ? 1 : 0
         )
-        exposition.add(
-            "holdfast_acting_primary",
-            .gauge,
-            help: "1 for the acting primary, 0 for every other region.",
-            (view.machine?.statuses ?? []).map {
-                ([("region", $0.region.rawValue)], .whole($0.role.isActingPrimary ? 1 : 0))
-            }
-        )
         let now = backend.time
         exposition.add(
             MetricName.queueGrowth.rawValue,
@@ -99,6 +92,34 @@ extension NodeAPI {
             view.queues.map { queue in
                 ([("region", queue.region.rawValue)], .whole(growth.withLock { $0.record(queue, now: now) }))
             }
+        )
+    }
+
+    /// Adds which region may write, and which could follow it; an outbox knows only its own lease.
+    private func addPrimary(_ view: ReplicaView, hasWAL: Bool, to exposition: inout Exposition) {
+        if let outbox = backend.target?.outbox {
+            for gauge in outbox.gauges { exposition.add(gauge.name, gauge.value) }
+            return
+        }
+        exposition.add(
+            "holdfast_acting_primary",
+            .gauge,
+            help: "1 for the acting primary, 0 for every other region.",
+            (view.machine?.statuses ?? []).map {
+                ([("region", $0.region.rawValue)], .whole($0.role.isActingPrimary ? 1 : 0))
+            }
+        )
+        guard let target = backend.target, let machine = view.machine else { return }
+        exposition.add(
+            "holdfast_successors",
+            "The number of regions that an automatic failover could promote now.",
+            UInt64(target.successorCount(view.queues, hasWAL: hasWAL))
+        )
+        guard machine.configuration.leaseMilliseconds != nil else { return }
+        exposition.add(
+            "holdfast_lease_granted",
+            "1 while the primary can write under a lease that this process has granted.",
+            target.leases.isGranted ? 1 : 0
         )
     }
 

@@ -39,12 +39,14 @@ extension NodeAPI {
         let receivers = progress?.members.first { $0.report.member == backend.name }?.receivers
         let replicas = progress?.members.map { $0.json(contacts.all[$0.report.member], receivers: receivers) }
         let machine = view.machine
+        let skipped = machine?.skippedSuccessors(backend.target?.regionsWithoutLeaseRequests ?? []) ?? []
         let members: JSONFields = [
             "member": backend.name, "appliedIndex": view.index, "lastIndex": lastIndex.json, "log": log,
             "leader": leader.json,
             "epoch": (machine?.epoch).json, "actingPrimary": (machine?.actingPrimary).json,
             "configuration": (machine?.configuration.json).json, "replicas": replicas ?? [],
             "regions": regions, "awaitsPrimary": machine?.leases.awaitsPrimary,
+            "skippedSuccessors": skipped.isEmpty ? nil : skipped,
             "mode": replicated == nil ? "local" : "replicated", "version": server.version,
             "needsCredentials": server.needsCredentials, "exposure": server.exposure,
             "credentialsProblem": server.credentialsProblem,

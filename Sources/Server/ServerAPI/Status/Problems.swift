@@ -167,6 +167,13 @@ extension ClusterStatus {
         let query = "?region=\(region.region)"
         if region.region == actingPrimary {
             let silence = "The acting primary \(region.region) is \(region.state): no heartbeats arrive"
+            if let names = skippedSuccessors?.joined(separator: ", ") {
+                return Problem(
+                    .silent,
+                    text: "\(silence). It stays the primary, because no lease requests arrive from \(names) either.",
+                    advice: "check the regions' way to the controller: its load balancer, certificate and tokens"
+                )
+            }
             guard configuration?.automaticFailover != true else {
                 return Problem(
                     .silent,
