@@ -192,6 +192,19 @@ import Testing
         }
     }
 
+    @Test("an outage that begins with a large write does not keep the batches small") func outageOfLargeWrite() {
+        var pace = CongestionControl(.standard)
+        pace.succeeded(entries: 1, bytes: 10, after: 1, at: 0)
+        for second: Int64 in 1...30 { _ = pace.refused(entries: 1, bytes: 5000, retryAfter: nil, at: 1000 * second) }
+        pace.succeeded(entries: 1, bytes: 5000, after: 1, at: 31_000)
+        for _ in 0..<10 {
+            let allowance = pace.allowance(at: 31_000)
+            let entries = min(allowance.entries, (allowance.size ?? .max) / SizeLimit.size(entries: 1, bytes: 10))
+            pace.succeeded(entries: entries, bytes: 10 * entries, after: 1, at: 31_000)
+        }
+        #expect(pace.allowance(at: 31_000).entries == 256)
+    }
+
     @Test("a second outage is not taken for a limit") func crashLoop() {
         let outages = [2.0..<12, 17..<32]
         let run = LimitedRun(
