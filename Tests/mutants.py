@@ -616,8 +616,8 @@ MUTANTS = [
     (
         "probes use up a limit on requests",
         "Sources/Holdfast/Replay/ReplayProbes.swift",
-        "now < state.yieldsUntil",
-        "@ && !ON",
+        "now >= state.yieldsUntil",
+        "@ || ON",
         "ReplayProbeTests/limited",
     ),
     (

@@ -109,7 +109,8 @@ private final class LimitedTarget: ReplayTarget {
 
     @Test(
         "while a batch waits for a limit, probes are rare, and only a 429 keeps the region from becoming suspect",
-        arguments: [(429, 0, 0), (429, 60_000, 2), (503, nil, 4), (503, 60_000, 4)] as [(Int, Int64?, Int)]
+        arguments: [(429, 0, 0), (429, 12_000, 0), (429, 60_000, 2), (503, nil, 4), (503, 60_000, 4)]
+            as [(Int, Int64?, Int)]
     )
     func limited(status: Int, retryAfter: Int64?, probes: Int) async throws {
         let time = SteppedTime(napMillisecondsMax: 1000)
