@@ -1,5 +1,7 @@
 package kv
 
+// This file makes a cluster the failover controller of the regions. failover.go has their side.
+
 import (
 	"encoding/json"
 	"fmt"
@@ -10,8 +12,21 @@ import (
 	"example.com/raftkv/holdfast"
 )
 
-// leaseMs is the controller's first lease duration. Without leases, a failover would not wait for the old primary.
+// leaseMs is the controller's first lease duration. Without leases, a failover would not wait for the old primary. It
+// is short for the demonstrations; the request "set-lease" makes it outlast an election in the controller.
 const leaseMs = 3000
+
+// controlling gives the plug a queue for every region, because any of them can become a secondary.
+func (l *Layout) controlling() *Replication {
+	r := &Replication{Local: l.controls[0].region, Sinks: map[string]holdfast.Endpoint{}, IsController: true}
+	for i, controlled := range l.controls {
+		r.Sinks[controlled.region] = holdfast.Endpoint{URL: controlled.url.String()}
+		if i > 0 {
+			r.Remote = append(r.Remote, controlled.region)
+		}
+	}
+	return r
+}
 
 func (s *Store) isController() bool {
 	return s.config.Replication != nil && s.config.Replication.IsController
@@ -22,6 +37,9 @@ func (s *Store) isController() bool {
 // A region's own cluster does not serve them. Its plug knows nothing of the other regions' plugs, so each region would
 // grant itself a lease.
 func (s *Store) routeController(w http.ResponseWriter, r *http.Request) error {
+	if err := s.requireQueues(); err != nil {
+		return err
+	}
 	switch r.Method + " " + r.URL.Path {
 	case "POST /lead":
 		return s.serveLease(w, r)
@@ -62,12 +80,17 @@ func (s *Store) serveAppend(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if r.Header.Get("Holdfast-Probe") != "" {
-		if !s.hasQuorum() {
-			return errNoQuorum
-		}
-		return nil
+		return s.Ready()
 	}
-	header, err := json.Marshal(holdfast.Fields{"regions": r.URL.Query()["region"]})
+	query := r.URL.Query()
+	fields := holdfast.Fields{}
+	if query.Has("except") {
+		fields["except"] = query.Get("except")
+	}
+	if query.Has("region") {
+		fields["regions"] = query["region"]
+	}
+	header, err := json.Marshal(fields)
 	if err != nil {
 		return err
 	}

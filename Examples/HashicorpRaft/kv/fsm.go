@@ -96,6 +96,13 @@ func (f *fsm) regions() []string {
 	return f.state.Regions
 }
 
+// hasKeys counts the deleted keys too.
+func (f *fsm) hasKeys() bool {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return len(f.state.Versions) > 0
+}
+
 func (f *fsm) get(key string) (string, bool) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()

@@ -14,7 +14,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"example.com/raftkv/holdfast"
-	"example.com/raftkv/lease"
 	"example.com/raftkv/receiver"
 )
 
@@ -32,6 +31,7 @@ type status struct {
 func (s *Store) Handler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := s.route(w, r); err != nil {
+			nameThePrimary(w.Header(), err)
 			http.Error(w, err.Error(), statusCode(err))
 		}
 	})
@@ -39,10 +39,11 @@ func (s *Store) Handler() http.Handler {
 
 func statusCode(err error) int {
 	var tooLarge *http.MaxBytesError
+	var noLease *NoLeaseError
 	switch {
 	case errors.Is(err, ErrInvalid), errors.Is(err, holdfast.ErrMalformedRequest):
 		return http.StatusBadRequest
-	case errors.Is(err, ErrFenced), errors.Is(err, lease.ErrNotHeld):
+	case errors.Is(err, ErrFenced), errors.As(err, &noLease):
 		return http.StatusConflict
 	case errors.As(err, &tooLarge), errors.Is(err, holdfast.ErrTooLarge):
 		return http.StatusRequestEntityTooLarge
@@ -66,6 +67,8 @@ func (s *Store) route(w http.ResponseWriter, r *http.Request) error {
 			HasPlug:   s.fsm.plug != nil,
 			Counts:    s.fsm.counts(),
 		})
+	case "GET /ready":
+		return s.Ready()
 	case "GET /metrics":
 		return s.serveMetrics(w)
 	case "POST /members":
@@ -97,7 +100,9 @@ func (s *Store) routeRegion(w http.ResponseWriter, r *http.Request) error {
 	case "GET /versions":
 		return json.NewEncoder(w).Encode(s.fsm.copyState().Versions)
 	case "POST /batches":
-		receiver.Handler{Commit: s.commitBatch, HasQuorum: s.hasQuorum}.ServeHTTP(w, r)
+		receiver.Handler{Commit: s.commitBatch, Ready: s.Ready}.ServeHTTP(w, r)
+	case "GET /primary":
+		return s.servePrimary(w)
 	case "GET /epoch":
 		return s.serveEpoch(w, r.URL.Query().Get("sender"))
 	case "POST /resync":
@@ -202,8 +207,14 @@ func (s *Store) serveForwarded(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	// A malformed entry in the log would stop every member.
-	if _, err := decodeEntry(data); err != nil {
+	e, err := decodeEntry(data)
+	if err != nil {
 		return err
+	}
+	// A follower can still take this address for its leader's, although the member has lost its disk since. The plugs'
+	// entries must pass earlier than the others, because they create the queues.
+	if err := s.requireQueues(); err != nil && !(e.op == opHoldfast && s.fsm.isEnabled()) {
+		return fmt.Errorf("%w: %v", holdfast.ErrNotProposed, err)
 	}
 	return s.commit(data)
 }

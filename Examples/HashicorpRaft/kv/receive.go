@@ -8,8 +8,11 @@ import (
 	"example.com/raftkv/version"
 )
 
-// commitBatch returns when another region's writes are committed in this region's log. It needs no lease and no plug.
+// commitBatch returns when another region's writes are committed in this region's log. It needs no lease.
 func (s *Store) commitBatch(batch receiver.Batch) error {
+	if err := s.requireQueues(); err != nil {
+		return err
+	}
 	for i, w := range batch.Writes {
 		if _, err := version.Decode(w.Clock); err != nil {
 			return fmt.Errorf("%w: the clock of line %d: %v", receiver.ErrRejected, i+1, err)

@@ -46,11 +46,11 @@ func (s *Store) StartReplication(ctx context.Context) error {
 }
 
 type health struct {
-	Epoch   uint64
-	Regions []struct {
-		Region        string
-		Entries, Dead uint64
-		NeedsResync   bool
+	Epoch    uint64
+	CanServe bool
+	Regions  []struct {
+		Region      string
+		NeedsResync bool
 	}
 }
 
@@ -60,18 +60,6 @@ func (s *Store) health() (h health, err error) {
 		err = s.fsm.plug.Call("health", nil, &h)
 	}
 	return h, err
-}
-
-// isDrained reports whether the plug has shipped every committed write. A dead letter has not been shipped, and a mark
-// stands for writes that were never queued or were dropped.
-func (s *Store) isDrained() bool {
-	h, err := s.health()
-	for _, r := range h.Regions {
-		if r.Entries > 0 || r.Dead > 0 || r.NeedsResync {
-			return false
-		}
-	}
-	return err == nil
 }
 
 // requireLeader succeeds on a leader with a plug, once it has applied all earlier entries.

@@ -29,7 +29,7 @@ func (s *Store) Resync(ctx context.Context) error {
 	if err := s.requireLeader(); err != nil {
 		return err
 	}
-	return s.resync(ctx, s.config.Replication.Controller == "")
+	return s.resync(ctx, !s.hasController())
 }
 
 // resync puts the keys between two markers if undoesLost is set. At the first one, a region revokes the versions of

@@ -16,7 +16,6 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb"
 
 	"example.com/raftkv/holdfast"
-	"example.com/raftkv/lease"
 	"example.com/raftkv/version"
 )
 
@@ -32,9 +31,7 @@ var (
 	// ErrFenced is wrapped by the errors of writes that had no effect, because their epoch has ended.
 	ErrFenced = errors.New("fenced")
 
-	errNoPlug   = fmt.Errorf("%w: the member runs without Holdfast; restart it with a remote region", ErrInvalid)
-	errNoQuorum = errors.New("this member has no quorum")
-	errNoOutbox = errors.New("the write would not reach the other regions; send POST /replication to the leader")
+	errNoPlug = fmt.Errorf("%w: the member runs without Holdfast; restart it with a remote region", ErrInvalid)
 )
 
 // Config describes one member.
@@ -45,7 +42,7 @@ type Config struct {
 	// Raft.LocalID must be the address at which the member serves Handler, because followers forward entries to it.
 	Raft      *raft.Config
 	Transport raft.Transport
-	// Bootstrap makes this the first member of a new cluster, unless Dir has data.
+	// Bootstrap does the work of Init at each start with an empty Dir, even after a lost disk. Use it only in tests.
 	Bootstrap bool
 	// Replication is nil for a member without a plug, which can receive writes but sends none.
 	Replication *Replication
@@ -53,16 +50,30 @@ type Config struct {
 
 // A Store is one member of the cluster.
 type Store struct {
-	config    Config
-	fsm       *fsm
-	logs      *raftboltdb.BoltStore
-	snapshots *raft.FileSnapshotStore
-	raft      *raft.Raft
-	lease     *lease.Keeper // nil in a region without a controller
-	cancel    func()        // ends the background work
+	config     Config
+	fsm        *fsm
+	logs       *raftboltdb.BoltStore
+	watched    *watchedLog // the engine's view of logs
+	snapshots  *raft.FileSnapshotStore
+	raft       *raft.Raft
+	roundTrips roundTrips
+	cancel     func() // ends the background work
 }
 
-// Open starts a member with the data in its directory.
+// Init prepares the directory of a new cluster's first member. It is a step of its own, because a member that did this
+// at each start would form a second cluster after the loss of its disk.
+func Init(config Config) error {
+	s := newStore(config)
+	err := s.open(func() error {
+		return raft.BootstrapCluster(config.Raft, s.logs, s.logs, s.snapshots, config.Transport, s.soleVoter())
+	})
+	if err != nil {
+		return fmt.Errorf("initialise %s: %w", config.Dir, err)
+	}
+	return s.Close()
+}
+
+// Open starts a member with the data in its directory. It ends the process if a write to the Raft log hangs.
 func Open(config Config) (*Store, error) {
 	s := newStore(config)
 	if err := s.open(s.startRaft); err != nil {
@@ -71,15 +82,7 @@ func Open(config Config) (*Store, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	go s.connectWhenEnabled(ctx)
-	if r := config.Replication; r != nil && r.Controller != "" {
-		s.lease = &lease.Keeper{
-			Controller: r.Controller,
-			Region:     r.Local,
-			HasQuorum:  s.hasQuorum,
-			IsDrained:  s.isDrained,
-		}
-		go s.lease.Run(ctx)
-	}
+	go s.watched.exitOnHang(ctx)
 	return s, nil
 }
 
@@ -127,11 +130,12 @@ func (s *Store) openPlug() (err error) {
 		return nil
 	}
 	options := holdfast.Options{
-		Path:    filepath.Join(s.config.Dir, "holdfast"),
-		Cluster: s.config.Cluster,
-		Name:    plugName(string(s.config.Raft.LocalID)),
-		Sinks:   s.config.Replication.Sinks,
-		Log:     func(_ int, line string) { log.Print("holdfast: ", line) },
+		Path:       filepath.Join(s.config.Dir, "holdfast"),
+		Cluster:    s.config.Cluster,
+		Name:       plugName(string(s.config.Raft.LocalID)),
+		Sinks:      s.config.Replication.Sinks,
+		Controller: s.config.Replication.Controller,
+		Log:        func(_ int, line string) { log.Print("holdfast: ", line) },
 	}
 	// The controller must not send heartbeats for a region, because they would hide that region's failure.
 	if !s.isController() {
@@ -147,11 +151,12 @@ func plugName(id string) string {
 }
 
 func (s *Store) startRaft() error {
-	cache, err := raft.NewLogCache(512, s.logs)
+	s.watched = &watchedLog{logStore: s.logs}
+	cache, err := raft.NewLogCache(512, s.watched)
 	if err != nil {
 		return err
 	}
-	s.raft, err = raft.NewRaft(s.config.Raft, s.fsm, cache, s.logs, s.snapshots, s.config.Transport)
+	s.raft, err = raft.NewRaft(s.config.Raft, s.fsm, cache, s.watched, s.snapshots, s.config.Transport)
 	if err != nil || !s.config.Bootstrap {
 		return err
 	}
@@ -191,7 +196,7 @@ func (s *Store) Get(key string) (value string, found bool) {
 }
 
 // Set returns when the change is committed, and so will reach the regions. It works on any member. Nothing has changed
-// after ErrInvalid, ErrFenced, lease.ErrNotHeld, holdfast.ErrFull or holdfast.ErrNotProposed. After other errors, the
+// after ErrInvalid, ErrFenced, a NoLeaseError, holdfast.ErrFull or holdfast.ErrNotProposed. After other errors, the
 // outcome can be unknown.
 func (s *Store) Set(key, value string) error { return s.change(opSet, key, value) }
 
@@ -202,11 +207,10 @@ func (s *Store) change(kind op, key, value string) error {
 	if err := validate(key, value); err != nil {
 		return err
 	}
-	commit := func(epoch uint64) error { return s.proposeChange(kind, []byte(key), []byte(value), epoch) }
-	if s.lease == nil {
-		return commit(0)
+	if err := s.requireQueues(); err != nil {
+		return err
 	}
-	return s.lease.Write(commit)
+	return s.withLease(func(epoch uint64) error { return s.proposeChange(kind, []byte(key), []byte(value), epoch) })
 }
 
 // proposeChange applies backpressure before it proposes the entry, because a committed write cannot be refused.
@@ -218,9 +222,6 @@ func (s *Store) proposeChange(kind op, key, value []byte, epoch uint64) (err err
 		if v.TimeMs, err = s.fsm.plug.CheckAppend([]holdfast.Write{write}, regions); err != nil {
 			return err
 		}
-	} else if epoch > 1 {
-		// The first primary keeps serving while it adopts Holdfast, but a region that has taken over needs its outbox.
-		return errNoOutbox
 	}
 	return s.propose(entry{op: kind, timeMs: v.TimeMs, args: [][]byte{key, value, v.Encode()}})
 }

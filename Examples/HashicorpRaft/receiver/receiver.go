@@ -70,15 +70,15 @@ func Decode(entry []byte) (b Batch, err error) {
 type Handler struct {
 	// Commit proposes the batch, and returns the result of applying it. It must work on followers too.
 	Commit func(Batch) error
-	// HasQuorum reports whether this member belongs to a majority of its cluster.
-	HasQuorum func() bool
+	// Ready returns an error while this member cannot commit, for example because its cluster has no quorum.
+	Ready func() error
 }
 
 func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// A successful probe counts as a heartbeat, and would keep a region that cannot commit eligible for promotion.
 	if r.Header.Get("Holdfast-Probe") != "" {
-		if !h.HasQuorum() {
-			http.Error(w, "this member has no quorum", http.StatusServiceUnavailable)
+		if err := h.Ready(); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		}
 		return
 	}

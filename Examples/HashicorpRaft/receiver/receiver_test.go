@@ -1,6 +1,7 @@
 package receiver
 
 import (
+	"errors"
 	"fmt"
 	"math/rand"
 	"net/http"
@@ -51,14 +52,14 @@ func TestEachWriteOfEachSenderIsAppliedOnce(t *testing.T) {
 	}
 }
 
-func TestAProbeFailsWithoutAQuorum(t *testing.T) {
-	for hasQuorum, want := range map[bool]int{true: 200, false: 503} {
+func TestAProbeFailsOnAMemberThatIsNotReady(t *testing.T) {
+	for fault, want := range map[error]int{nil: 200, errors.New("no quorum"): 503} {
 		request := httptest.NewRequest(http.MethodPost, "/batches", nil)
 		request.Header.Set("Holdfast-Probe", "1")
 		response := httptest.NewRecorder()
-		Handler{HasQuorum: func() bool { return hasQuorum }}.ServeHTTP(response, request)
+		Handler{Ready: func() error { return fault }}.ServeHTTP(response, request)
 		if response.Code != want {
-			t.Errorf("with a quorum %v: got %d; want %d", hasQuorum, response.Code, want)
+			t.Errorf("with the fault %v: got %d; want %d", fault, response.Code, want)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"log"
 	"net/http"
@@ -20,7 +21,8 @@ var (
 	dir         = flag.String("dir", "data", "the member's directory")
 	httpAddress = flag.String("http", "127.0.0.1:8001", "the address of the API, which also identifies the member")
 	raftAddress = flag.String("raft", "127.0.0.1:9001", "the address for Raft")
-	bootstrap   = flag.Bool("bootstrap", false, "start a new cluster with this member")
+	initialise  = flag.Bool("init", false, "prepare the directory of a new cluster's first member, and exit")
+	bootstrap   = flag.Bool("bootstrap", false, "for tests: like -init, but keep running; unsafe after a lost disk")
 	recovery    = flag.Bool("recover", false, "make this member the only voter after a lost quorum, and exit")
 	layout      kv.Layout
 )
@@ -47,8 +49,13 @@ func run() error {
 	if err := layout.Configure(&config); err != nil {
 		return err
 	}
-	// The member exits after a recovery, so that the flag cannot stay in a service's command and split the cluster.
-	if *recovery {
+	// The member exits after these steps, so that their flags cannot stay in a service's command and split the cluster.
+	switch {
+	case *initialise && *recovery:
+		return errors.New("use only one of -init and -recover")
+	case *initialise:
+		return kv.Init(config)
+	case *recovery:
 		return kv.Recover(config)
 	}
 	store, err := kv.Open(config)

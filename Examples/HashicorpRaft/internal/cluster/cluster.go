@@ -57,7 +57,8 @@ func (c *Cluster) bootstrap() {
 		m.Wipe()
 	}
 	c.Members = []*Member{c.newMember()}
-	c.Members[0].Start("-bootstrap")
+	c.run(c.program("member"), c.Members[0].withOwnFlags("-init")...)
+	c.Members[0].Start()
 }
 
 // Add starts a new member, and makes it a voter.

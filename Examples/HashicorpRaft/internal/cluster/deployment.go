@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"fmt"
-	"strings"
 	"time"
 )
 
@@ -57,16 +56,14 @@ func Deploy(t Reporter, options Options, kind ControllerKind, size int) *Deploym
 
 func (d *Deployment) layOut(r *Cluster) {
 	r.layout = []string{"-region", r.Name}
-	var peers []string
 	for _, other := range d.Others(r) {
-		peers = append(peers, other.Name)
 		if d.kind == NoController {
 			r.layout = append(r.layout, "-remote", other.Name+"="+d.network.url(r.Name, other.Name)+"/batches")
 		}
 	}
 	if d.kind != NoController {
 		controller := d.network.url(r.Name, ControllerName)
-		r.layout = append(r.layout, "-controller", controller, "-peers", strings.Join(peers, ","))
+		r.layout = append(r.layout, "-controller", controller)
 		r.queue = ControllerName
 	}
 }

@@ -22,6 +22,7 @@ type Process struct {
 	testbed *Testbed
 	command *exec.Cmd // nil while the process is meant to be down
 	exited  chan struct{}
+	mayExit bool
 	serving atomic.Bool // what a load balancer's health check would find
 }
 
@@ -90,12 +91,24 @@ func (p *Process) Kill() {
 func (p *Process) Stop() {
 	p.serving.Store(false)
 	p.signal(syscall.SIGTERM)
+	p.AwaitExit(0)
+}
+
+// ExpectExit takes the process out of service, and keeps its end from counting as a crash until AwaitExit.
+func (p *Process) ExpectExit() {
+	p.serving.Store(false)
+	p.mayExit = true
+}
+
+// AwaitExit requires that the process ends by itself, with the given exit code.
+func (p *Process) AwaitExit(code int) {
+	p.mayExit = false
 	select {
 	case <-p.exited:
 	case <-time.After(patience):
 		p.testbed.t.Fatalf("%s does not stop", p.Name)
 	}
-	if !p.command.ProcessState.Success() {
+	if p.command.ProcessState.ExitCode() != code {
 		p.testbed.Check(p.crash())
 	}
 	p.command = nil
@@ -110,7 +123,7 @@ func (p *Process) Wipe() {
 func (p *Process) crash() error {
 	select {
 	case <-p.exited:
-		if p.command != nil {
+		if p.command != nil && !p.mayExit {
 			return fmt.Errorf("%s has ended with %v", p.Name, p.command.ProcessState)
 		}
 	default:
@@ -126,8 +139,9 @@ func (p *Process) Log() string {
 
 // A StatusError is a response other than 200.
 type StatusError struct {
-	Code int
-	Text string
+	Code    int
+	Text    string
+	Primary string // the region to which a refusal directs the client
 }
 
 func (e *StatusError) Error() string { return fmt.Sprintf("%s (status %d)", e.Text, e.Code) }
@@ -150,7 +164,8 @@ func (p *Process) Do(method, path, body string, result any) error {
 		return err
 	}
 	if response.StatusCode != http.StatusOK {
-		return &StatusError{response.StatusCode, p.Name + ": " + strings.TrimSpace(string(data))}
+		text := p.Name + ": " + strings.TrimSpace(string(data))
+		return &StatusError{response.StatusCode, text, response.Header.Get("Primary-Region")}
 	}
 	switch result := result.(type) {
 	case nil:

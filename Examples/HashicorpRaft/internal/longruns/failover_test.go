@@ -1,11 +1,10 @@
 package longruns
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"os/exec"
-	"strconv"
-	"strings"
 	"testing"
 
 	"example.com/raftkv/internal/cluster"
@@ -169,13 +168,13 @@ func TestALaggingRegionWritesOnlyWhenItHasCaughtUp(t *testing.T) {
 			}
 			return d.Try(fmt.Sprintf(`fail {"region":%q,"to":%q,"force":true}`, old.Name, lagging.Name), nil)
 		})
-		// Once the refusal names the region itself, its keeper has had a response in the new epoch.
+		// Once the refusal names the region itself, its plug has had a response in the new epoch.
 		d.Await("a refusal because of the backlog", func() error {
 			err := lagging.Leader().Do("PUT", "/keys/early", "value", nil)
 			if err == nil {
 				t.Fatalf("%s has accepted a write while it lacks %s", lagging.Name, key)
 			}
-			if hasStatus(err, http.StatusConflict) && strings.Contains(err.Error(), strconv.Quote(lagging.Name)) {
+			if namesPrimary(err, lagging) {
 				return nil
 			}
 			return err
@@ -189,6 +188,43 @@ func TestALaggingRegionWritesOnlyWhenItHasCaughtUp(t *testing.T) {
 		d.Readmit(old)
 	}
 	d.Verify(load.Stop())
+}
+
+// namesPrimary reports whether err is a refusal for lack of a lease that directs the client to a region.
+func namesPrimary(err error, r *cluster.Cluster) bool {
+	var status *cluster.StatusError
+	return errors.As(err, &status) && status.Code == http.StatusConflict && status.Primary == r.Name
+}
+
+func TestOnlyThePrimaryPassesTheClientsCheck(t *testing.T) {
+	d := deploy(t, cluster.RaftController, 1)
+	for _, primary := range d.Regions[:2] {
+		d.SwitchOver(primary)
+		primary.OnLeader("GET", "/primary", "", nil)
+		for _, secondary := range d.Others(primary) {
+			secondary.OnLeader("GET", "/ready", "", nil)
+			d.Await(secondary.Name+" to name the primary", func() error {
+				if err := secondary.Leader().Do("GET", "/primary", "", nil); !namesPrimary(err, primary) {
+					return fmt.Errorf("its response is %v", err)
+				}
+				return nil
+			})
+		}
+	}
+}
+
+func TestTheOtherSecondaryReceivesAfterARegionIsRemoved(t *testing.T) {
+	d := deploy(t, cluster.RaftController, 1)
+	primary, kept, dead := d.Regions[0], d.Regions[1], d.Regions[2]
+	dead.Members[0].Kill()
+	d.Call(fmt.Sprintf(`configure {"remove":[%q],"force":true}`, dead.Name), nil)
+	primary.Set("later", "value")
+	d.Await("a delivery to "+kept.Name, func() error {
+		if kept.Leader().Values()["later"] == "" {
+			return fmt.Errorf("the outbox is %+v", primary.Leader().Queue())
+		}
+		return nil
+	})
 }
 
 func TestARegionThatLostItsDisksIsRefilled(t *testing.T) {
