@@ -51,5 +51,7 @@ func main() {
 	mux.HandleFunc("/test/heap", serveCHeap)
 	mux.HandleFunc("/test/cut", func(http.ResponseWriter, *http.Request) { network.cut.Store(true) })
 	mux.HandleFunc("/test/heal", func(http.ResponseWriter, *http.Request) { network.cut.Store(false) })
-	log.Fatal(http.ListenAndServe(*httpAddress, mux))
+	err = http.ListenAndServe(*httpAddress, mux)
+	store.Close()
+	log.Fatal(err)
 }
