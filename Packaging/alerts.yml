@@ -116,6 +116,51 @@ groups:
           summary: "Prometheus no longer discovers any process of {{ $labels.job }}."
           page: Runbook.md#the-process-does-not-start
 
+  - name: holdfast-failover
+    rules:
+      # A member that lags still names an earlier primary, so only those with the highest recent epoch count. The result
+      # belongs to the job, so its history survives the members that fail together with the old primary.
+      - record: job_region:holdfast_acting_primary:max
+        expr: |
+          max by (job, region) (
+            holdfast_acting_primary and on (job, instance)
+            holdfast_epoch >= on (job) group_left max by (job) (max_over_time(holdfast_epoch[15m]))
+          )
+
+      # A higher epoch would not prove a change, because the rollback of a plug also raises it.
+      - alert: HoldfastPrimaryChanged
+        expr: |
+          job_region:holdfast_acting_primary:max == 1
+          and min_over_time(job_region:holdfast_acting_primary:max[15m]) == 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Region {{ $labels.region }} has become the primary of {{ $labels.job }} within the last 15 minutes."
+          page: Runbook.md#the-primary-has-changed
+
+      # In a cluster, the leader chooses the successor, so the other members' counts are ignored.
+      - alert: HoldfastNoSuccessor
+        expr: |
+          max by (job) (holdfast_successors unless on (job, instance) holdfast_replica_leading == 0) == 0
+          and on (job) (holdfast_automatic_failover == 1 or holdfast_lease_granted)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "No region of {{ $labels.job }} could take over from the primary."
+          page: Runbook.md#no-region-can-take-over
+
+      # The second part covers a controller that is down. One that runs with leases turned off still reports its epoch.
+      # `for` must be longer than an ordinary failover, which takes suspectAfter plus 1.25 leases.
+      - alert: HoldfastNoRegionCanWrite
+        expr: |
+          max by (job) (holdfast_lease_granted) == 0
+          or max by (job) (last_over_time(holdfast_lease_granted[1d]))
+            unless on (job) (holdfast_lease_granted or holdfast_epoch)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No region can write, because {{ $labels.job }} has granted no usable lease for a minute."
+          page: Runbook.md#no-region-can-write
+
   - name: holdfast-nodes
     rules:
       - alert: HoldfastFileInvalid

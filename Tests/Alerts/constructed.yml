@@ -1,6 +1,6 @@
 # The alerts whose incidents record.py cannot cause. These figures are made up.
 rule_files: [../../Packaging/alerts.yml]
-evaluation_interval: 1m
+evaluation_interval: 15s
 tests:
   - name: no replica leads, and then the new leader cannot trim the log
     interval: 1m
@@ -163,3 +163,180 @@ tests:
       - expr: max by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 3m
         exp_samples: [{"labels": "{alertname=\"HoldfastWritesNotQueued\"}", "value": 1}]
+  - name: the only member that has reported the old primary dies with it, shortly after the first scrape
+    interval: 15s
+    input_series:
+      - {series: 'holdfast_epoch{job="holdfast",instance="c1"}', values: '1x1 stale'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="c1",region="us"}', values: '1x1 stale'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="c1",region="eu"}', values: '0x1 stale'}
+      - {series: 'holdfast_epoch{job="holdfast",instance="c2"}', values: '_x4 2x80'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="c2",region="us"}', values: '_x4 0x80'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="c2",region="eu"}', values: '_x4 1x80'}
+    alert_rule_test:
+      - {alertname: HoldfastPrimaryChanged, eval_time: 45s, exp_alerts: []}
+      - alertname: HoldfastPrimaryChanged
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: holdfast, region: eu}
+            exp_annotations:
+              summary: "Region eu has become the primary of holdfast within the last 15 minutes."
+              page: Runbook.md#the-primary-has-changed
+      - alertname: HoldfastPrimaryChanged
+        eval_time: 14m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: holdfast, region: eu}
+            exp_annotations:
+              summary: "Region eu has become the primary of holdfast within the last 15 minutes."
+              page: Runbook.md#the-primary-has-changed
+      - {alertname: HoldfastPrimaryChanged, eval_time: 16m, exp_alerts: []}
+    promql_expr_test:
+      - expr: max by (alertname, job) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 20m
+        exp_samples:
+          - {"labels": "{alertname=\"HoldfastPrimaryChanged\", job=\"holdfast\"}", "value": 1}
+  - name: the primary moves and moves back, while a member that is cut off keeps naming the first one
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_epoch{job="holdfast",instance="c1"}', values: '1x1 2x1 3x2'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="c1",region="us"}', values: '1x1 0x1 1x2'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="c1",region="eu"}', values: '0x1 1x1 0x2'}
+      - {series: 'holdfast_epoch{job="holdfast",instance="c2"}', values: '1x6'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="c2",region="us"}', values: '1x6'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="c2",region="eu"}', values: '0x6'}
+    alert_rule_test:
+      - alertname: HoldfastPrimaryChanged
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: holdfast, region: eu}
+            exp_annotations:
+              summary: "Region eu has become the primary of holdfast within the last 15 minutes."
+              page: Runbook.md#the-primary-has-changed
+      - alertname: HoldfastPrimaryChanged
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: holdfast, region: us}
+            exp_annotations:
+              summary: "Region us has become the primary of holdfast within the last 15 minutes."
+              page: Runbook.md#the-primary-has-changed
+  - name: all members restart, and the first one to return still has the primary of an earlier epoch
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_epoch{job="holdfast",instance="c1"}', values: '2x4 stale _x4 2x4'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="c1",region="us"}', values: '0x4 stale _x4 0x4'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="c1",region="eu"}', values: '1x4 stale _x4 1x4'}
+      - {series: 'holdfast_epoch{job="holdfast",instance="c2"}', values: '_x7 1x4 2x2'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="c2",region="us"}', values: '_x7 1x4 0x2'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="c2",region="eu"}', values: '_x7 0x4 1x2'}
+    promql_expr_test:
+      - expr: max by (alertname, job) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 14m
+        exp_samples: []
+  - name: a deployment is created, and the outbox of an older host is rolled back
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_epoch{job="holdfast",instance="c1"}', values: '0x1 1x4'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="c1",region="us"}', values: '_x2 1x4'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="c1",region="eu"}', values: '_x2 0x4'}
+      - {series: 'holdfast_epoch{job="holdfast-us",instance="us1"}', values: '1x2 9x3'}
+      - {series: 'holdfast_acting_primary{job="holdfast-us",instance="us1",region="us"}', values: '1x6'}
+      - {series: 'holdfast_acting_primary{job="holdfast-us",instance="us1",region="controller"}', values: '0x6'}
+    promql_expr_test:
+      - expr: max by (alertname, job) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 6m
+        exp_samples: []
+  - name: the lack of a successor matters only with automatic failover or leases
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_successors{job="holdfast-auto",instance="n"}', values: '1 0x3'}
+      - {series: 'holdfast_automatic_failover{job="holdfast-auto",instance="n"}', values: '1x4'}
+      - {series: 'holdfast_successors{job="holdfast-leases",instance="n"}', values: '1 0x3'}
+      - {series: 'holdfast_automatic_failover{job="holdfast-leases",instance="n"}', values: '0x4'}
+      - {series: 'holdfast_successors{job="holdfast-manual",instance="n"}', values: '1 0x3'}
+      - {series: 'holdfast_automatic_failover{job="holdfast-manual",instance="n"}', values: '0x4'}
+      - {series: 'holdfast_lease_granted{job="holdfast-leases",instance="n"}', values: '1x4'}
+    promql_expr_test:
+      - expr: max by (alertname, job) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 4m
+        exp_samples:
+          - {"labels": "{alertname=\"HoldfastNoSuccessor\", job=\"holdfast-auto\"}", "value": 1}
+          - {"labels": "{alertname=\"HoldfastNoSuccessor\", job=\"holdfast-leases\"}", "value": 1}
+  - name: the only secondary restarts, and later the leader has no successor although a follower counts one
+    interval: 15s
+    input_series:
+      - {series: 'holdfast_automatic_failover{job="holdfast",instance="c1"}', values: '1x24'}
+      - {series: 'holdfast_replica_leading{job="holdfast",instance="c1"}', values: '1x24'}
+      - {series: 'holdfast_replica_leading{job="holdfast",instance="c2"}', values: '0x24'}
+      - {series: 'holdfast_successors{job="holdfast",instance="c1"}', values: '1 0x2 1x7 0x12'}
+      - {series: 'holdfast_successors{job="holdfast",instance="c2"}', values: '1x24'}
+    alert_rule_test:
+      - alertname: HoldfastNoSuccessor
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: holdfast}
+            exp_annotations:
+              summary: "No region of holdfast could take over from the primary."
+              page: Runbook.md#no-region-can-take-over
+    promql_expr_test:
+      - expr: max by (alertname, job) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 3m
+        exp_samples: []
+  - name: a failover interrupts the leases for 45 seconds, and later they end until an operator acts
+    interval: 15s
+    input_series:
+      - {series: 'holdfast_epoch{job="holdfast",instance="c1"}', values: '1x30'}
+      - {series: 'holdfast_lease_granted{job="holdfast",instance="c1"}', values: '1x3 0x26'}
+      - {series: 'holdfast_lease_granted{job="holdfast",instance="c2"}', values: '0x6 1x8 0x7 1x6'}
+    alert_rule_test:
+      - alertname: HoldfastNoRegionCanWrite
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: holdfast}
+            exp_annotations:
+              summary: "No region can write, because holdfast has granted no usable lease for a minute."
+              page: Runbook.md#no-region-can-write
+      - {alertname: HoldfastNoRegionCanWrite, eval_time: 6m, exp_alerts: []}
+    promql_expr_test:
+      - expr: max by (alertname, job) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 4m45s
+        exp_samples: []
+      - expr: max by (alertname, job) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 7m
+        exp_samples:
+          - {"labels": "{alertname=\"HoldfastNoRegionCanWrite\", job=\"holdfast\"}", "value": 1}
+  - name: a controller with leases dies, while another one turns its leases off
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_epoch{job="holdfast",instance="n"}', values: '1x1 stale'}
+      - {series: 'holdfast_lease_granted{job="holdfast",instance="n"}', values: '1x1 stale'}
+      - {series: 'holdfast_epoch{job="holdfast-other",instance="n"}', values: '1x30'}
+      - {series: 'holdfast_lease_granted{job="holdfast-other",instance="n"}', values: '1x1 stale'}
+    alert_rule_test:
+      - alertname: HoldfastNoRegionCanWrite
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: holdfast}
+            exp_annotations:
+              summary: "No region can write, because holdfast has granted no usable lease for a minute."
+              page: Runbook.md#no-region-can-write
+      - alertname: HoldfastNoRegionCanWrite
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: holdfast}
+            exp_annotations:
+              summary: "No region can write, because holdfast has granted no usable lease for a minute."
+              page: Runbook.md#no-region-can-write
+  - name: an outbox, which reports no acting primary, cannot deliver to the controller
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_epoch{job="holdfast-us",instance="us1"}', values: '1x7'}
+      - {series: 'holdfast_lease_held{job="holdfast-us",instance="us1"}', values: '0x7'}
+      - series: 'holdfast_region_state{job="holdfast-us",instance="us1",region="controller",state="suspect"}'
+        values: '1x7'
+      - series: 'holdfast_queue_oldest_seconds{job="holdfast-us",instance="us1",region="controller"}'
+        values: '0+60x7'
+    promql_expr_test:
+      - expr: max by (alertname, job) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 7m
+        exp_samples:
+          - {"labels": "{alertname=\"HoldfastQueueOld\", job=\"holdfast-us\"}", "value": 1}
+          - {"labels": "{alertname=\"HoldfastRegionSilent\", job=\"holdfast-us\"}", "value": 1}

@@ -5,93 +5,222 @@ tests:
   - name: rolling restart
     interval: 15s
     input_series:
-      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="us"}', values: '1x2 stale stale 1x4 stale stale 1x17'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="us"}', values: '1x2 stale stale 1x3 stale stale 1x18'}
       - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="ap"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="eu"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="us"}', values: '1x4 stale stale 1x4 stale stale 1x15'}
       - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="ap"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
       - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="eu"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
       - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="us"}', values: '1x6 stale stale 1x4 stale stale 1x13'}
-      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_automatic_failover{job="holdfast",instance="r1"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_automatic_failover{job="holdfast",instance="r2"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_automatic_failover{job="holdfast",instance="r3"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
       - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="ap"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="eu"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="us"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="ap"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
       - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="eu"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
       - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="us"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
-      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
       - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="ap"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="eu"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="us"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="ap"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
       - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="eu"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
       - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="us"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r1"}', values: '1 stale 1 stale stale stale 0 1 stale 1 stale stale 0x6 stale 0x9'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r2"}', values: '0 stale 0 stale stale stale 0x1 stale 0 stale stale 0x1 1x4 stale 1x9'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r3"}', values: '0 stale 0 stale stale stale 1 0 stale 0 stale stale 1x1 0x4 stale 0x9'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r1"}', values: '1x2 0x1 stale stale 1x2 0x1 stale stale 0x15'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r2"}', values: '0x4 stale stale 0x2 1x1 stale stale 1x15'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r3"}', values: '0x2 1x1 stale stale 0x4 stale stale 0x15'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r1"}', values: '1x2 0x3 stale stale 0x4 stale stale 0x13'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r2"}', values: '0x6 stale stale 1x2 0x1 stale stale 1x13'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r3"}', values: '0x2 1x3 stale stale 0x2 1x1 stale stale 0x13'}
-      - {series: 'holdfast_log_reachable{job="holdfast",instance="r1"}', values: '1 0 1 stale stale 0 1x1 0 1 stale stale 1x6 0 1x9'}
+      - {series: 'holdfast_disk_free_bytes{job="holdfast",instance="r1"}', values: '7.97e+10x1 7.98e+10 stale stale 7.96e+10 7.97e+10 7.98e+10x1 stale stale 7.98e+10x4 7.99e+10x5 7.97e+10x3 7.96e+10 7.97e+10 7.96e+10x1'}
+      - {series: 'holdfast_disk_free_bytes{job="holdfast",instance="r2"}', values: '7.97e+10x1 7.98e+10 7.97e+10 7.98e+10 stale stale 7.98e+10x1 7.99e+10x1 7.98e+10 stale stale 7.98e+10x1 7.99e+10x5 7.97e+10x3 7.96e+10 7.97e+10 7.96e+10x1'}
+      - {series: 'holdfast_disk_free_bytes{job="holdfast",instance="r3"}', values: '7.97e+10x1 7.98e+10 7.97e+10 7.98e+10 7.96e+10 7.97e+10 stale stale 7.99e+10x1 7.98e+10x2 stale stale 7.99e+10x5 7.97e+10x3 7.96e+10 7.97e+10 7.96e+10x1'}
+      - {series: 'holdfast_disk_size_bytes{job="holdfast",instance="r1"}', values: '1.01e+11x2 stale stale 1.01e+11x3 stale stale 1.01e+11x18'}
+      - {series: 'holdfast_disk_size_bytes{job="holdfast",instance="r2"}', values: '1.01e+11x4 stale stale 1.01e+11x4 stale stale 1.01e+11x15'}
+      - {series: 'holdfast_disk_size_bytes{job="holdfast",instance="r3"}', values: '1.01e+11x6 stale stale 1.01e+11x4 stale stale 1.01e+11x13'}
+      - {series: 'holdfast_epoch{job="holdfast",instance="r1"}', values: '1x2 stale stale 1x3 stale stale 1x18'}
+      - {series: 'holdfast_epoch{job="holdfast",instance="r2"}', values: '1x4 stale stale 1x4 stale stale 1x15'}
+      - {series: 'holdfast_epoch{job="holdfast",instance="r3"}', values: '1x6 stale stale 1x4 stale stale 1x13'}
+      - {series: 'holdfast_etcd_quota_ratio{job="holdfast",instance="r1",endpoint="127.0.0.1:18512"}', values: '4.77e-05 0.000118 0.000153 stale stale 0.000309 0.00034 0.000404 0.000513 stale stale 0.000582 0.000696x1 0.000708 0.000767 0.000874x1 0.000902 0.000971 0.00109x1 0.00111 0.00118 0.0013x1 0.00132 0.00138 0.0015x1'}
+      - {series: 'holdfast_etcd_quota_ratio{job="holdfast",instance="r2",endpoint="127.0.0.1:18512"}', values: '4.77e-05 0.000118 0.000153 0.000217 0.000248 stale stale 0.00038 0.000513x1 0.000534 0.000563 stale stale 0.000717 0.000746 0.000874x1 0.000914 0.000948 0.00109x1 0.00112 0.00115 0.0013x1 0.00133 0.00136 0.0015x1'}
+      - {series: 'holdfast_etcd_quota_ratio{job="holdfast",instance="r3",endpoint="127.0.0.1:18512"}', values: '4.77e-05 0.000118 0.000153 0.000217 0.000248 0.000315 0.000345 stale stale 0.000513 0.000549 0.000572 0.000696x1 stale stale 0.000874x1 0.000889 0.000965 0.00109x2 0.00117 0.0013x2 0.00137 0.0015x1'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r1"}', values: '0x2 stale stale 1x3 stale stale 0x18'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r2"}', values: '1x2 stale stale 0x3 stale stale 0x2 1x15'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r3"}', values: '0x2 stale stale 0x3 stale stale 1x2 0x15'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r1"}', values: '0x4 stale stale 1x1 0x2 stale stale 0x15'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r2"}', values: '1x4 stale stale 0x4 stale stale 1x15'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r3"}', values: '0x4 stale stale 0x1 1x2 stale stale 0x15'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r1"}', values: '0x4 1x1 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r2"}', values: '1x4 0x1 stale stale 0x4 stale stale 1x13'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r3"}', values: '0x6 stale stale 1x4 stale stale 0x13'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r1"}', values: '1x2 stale stale 1x3 stale stale 1x18'}
       - {series: 'holdfast_log_reachable{job="holdfast",instance="r2"}', values: '1x4 stale stale 1x4 stale stale 1x15'}
       - {series: 'holdfast_log_reachable{job="holdfast",instance="r3"}', values: '1x6 stale stale 1x4 stale stale 1x13'}
-      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
       - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="ap"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="eu"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="us"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="ap"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
       - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="eu"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
       - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="us"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
-      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
       - {series: 'holdfast_paused{job="holdfast",instance="r2",region="ap"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_paused{job="holdfast",instance="r2",region="eu"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_paused{job="holdfast",instance="r2",region="us"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_paused{job="holdfast",instance="r3",region="ap"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
       - {series: 'holdfast_paused{job="holdfast",instance="r3",region="eu"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
       - {series: 'holdfast_paused{job="holdfast",instance="r3",region="us"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
-      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_primary_blocked_seconds{job="holdfast",instance="r1",region="ap"}', values: 'stale stale stale stale stale 0x3 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_primary_blocked_seconds{job="holdfast",instance="r1",region="eu"}', values: 'stale stale stale stale stale 0x3 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_primary_blocked_seconds{job="holdfast",instance="r1",region="us"}', values: 'stale stale stale stale stale 0x3 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_primary_blocked_seconds{job="holdfast",instance="r2",region="ap"}', values: '0x4 stale stale stale stale stale stale stale stale stale 0x15'}
+      - {series: 'holdfast_primary_blocked_seconds{job="holdfast",instance="r2",region="eu"}', values: '0x4 stale stale stale stale stale stale stale stale stale 0x15'}
+      - {series: 'holdfast_primary_blocked_seconds{job="holdfast",instance="r2",region="us"}', values: '0x4 stale stale stale stale stale stale stale stale stale 0x15'}
+      - {series: 'holdfast_primary_blocked_seconds{job="holdfast",instance="r3",region="ap"}', values: 'stale stale stale stale stale stale stale stale stale 0x4 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_primary_blocked_seconds{job="holdfast",instance="r3",region="eu"}', values: 'stale stale stale stale stale stale stale stale stale 0x4 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_primary_blocked_seconds{job="holdfast",instance="r3",region="us"}', values: 'stale stale stale stale stale stale stale stale stale 0x4 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="awaitsPrimary"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="awaitsReadmission"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="certificate"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="clock"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="configuration"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="credentials"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="database"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="deadLetterSpace"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="deadLetters"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="declaration"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="diskFull"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="diskLow"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="diskStalled"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="etcdMember"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="etcdQuota"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="exposed"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="logRejectsWrites"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="logUnreachable"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="nearLimit"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="needsResync"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="needsSnapshot"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="noAddress"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="noDeployment"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="noLeader"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="paused"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="primaryBlocked"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="replicaSilent"}', values: '0x2 stale stale 0 1 0 1 stale stale 0 1x3 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="replicaUnreachable"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="rowsDiffer"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="sendsFail"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="silent"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="starting"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="storeUnusable"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="totalLimit"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="urlsDiffer"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="awaitsPrimary"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="awaitsReadmission"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="certificate"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="clock"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="configuration"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="credentials"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="database"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="deadLetterSpace"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="deadLetters"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="declaration"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="diskFull"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="diskLow"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="diskStalled"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="etcdMember"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="etcdQuota"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="exposed"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="logRejectsWrites"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="logUnreachable"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="nearLimit"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="needsResync"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="needsSnapshot"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="noAddress"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="noDeployment"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="noLeader"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="paused"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="primaryBlocked"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="replicaSilent"}', values: '0x2 1x1 stale stale 0 1 0 1 0 stale stale 1x1 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="replicaUnreachable"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="rowsDiffer"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="sendsFail"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="silent"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="starting"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="storeUnusable"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="totalLimit"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="urlsDiffer"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="awaitsPrimary"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="awaitsReadmission"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="certificate"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="clock"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="configuration"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="credentials"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="database"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="deadLetterSpace"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="deadLetters"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="declaration"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="diskFull"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="diskLow"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="diskStalled"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="etcdMember"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="etcdQuota"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="exposed"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="logRejectsWrites"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="logUnreachable"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="nearLimit"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="needsResync"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="needsSnapshot"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="noAddress"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="noDeployment"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="noLeader"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="paused"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="primaryBlocked"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="replicaSilent"}', values: '0x2 1x1 0 1 stale stale 0 1 0 1x1 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="replicaUnreachable"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="rowsDiffer"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="sendsFail"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="silent"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="starting"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="storeUnusable"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="totalLimit"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="urlsDiffer"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
       - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="ap"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="eu"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="us"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="ap"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
       - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="eu"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
       - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="us"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
-      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0.001 0x1 0.16 0 stale stale 0x3 0.099 0.001 0 0.494 0x9'}
-      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0.001 0x1 0.16 0 stale stale 0 0.125 0x1 0.099 0.001 0 0.494 0x9'}
-      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="ap"}', values: '0x4 stale stale 0 0.023 0.068 0x1 stale stale 0.169 0x7 0.161 0x5'}
-      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="eu"}', values: '0 0.528 0x2 stale stale 0 0.023 0.068 0x1 stale stale 0x15'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x3 stale stale 0.028 0x17'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="ap"}', values: '0x2 0.016 0 stale stale 0 0.022 0x2 stale stale 0x15'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="eu"}', values: '0x2 0.016 0 stale stale 0 0.022 0x2 stale stale 0x10 0.006 0x3'}
       - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="us"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
-      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="ap"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
-      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="eu"}', values: '0.485 0x3 2.98 0 stale stale 0x4 stale stale 0x7 0.074 0x4'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="ap"}', values: '0x6 stale stale 0x2 0.026 0 stale stale 0x5 0.01 0x6'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="eu"}', values: '0x6 stale stale 0x2 0.026 0 stale stale 0x13'}
       - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="us"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
-      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="failed"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="healthy"}', values: '1x2 stale stale 1x4 stale stale 1x17'}
-      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="recovering"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="suspect"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="failed"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="healthy"}', values: '1x2 stale stale 1x4 stale stale 1x17'}
-      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="recovering"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="suspect"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="failed"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="healthy"}', values: '1x2 stale stale 1x4 stale stale 1x17'}
-      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="recovering"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="suspect"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="failed"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="healthy"}', values: '1x2 stale stale 1x3 stale stale 1x18'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="recovering"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="suspect"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="failed"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="healthy"}', values: '1x2 stale stale 1x3 stale stale 1x18'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="recovering"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="suspect"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="failed"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="healthy"}', values: '1x2 stale stale 1x3 stale stale 1x18'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="recovering"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="suspect"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="failed"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="healthy"}', values: '1x4 stale stale 1x4 stale stale 1x15'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="recovering"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
@@ -116,28 +245,58 @@ tests:
       - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="healthy"}', values: '1x6 stale stale 1x4 stale stale 1x13'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="recovering"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="suspect"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
-      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
-      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
       - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="ap"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="eu"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="us"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="ap"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
       - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="eu"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
       - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="us"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r1"}', values: '0.711 stale 0 stale stale stale 0.031 0.588 stale 0.733 stale stale 0.659 0 0.682 0x1 0.203 1.02 stale 0x1 0.444 0.412 0.021 0.329 0.477 0.002 0.955 0.228'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r2"}', values: '0.317 stale 0.352 stale stale stale 18.9 0 stale 0 stale stale 12.9 27.5 0 0.417 0.449 0 1.11 stale 0.838 0.241 0.505 0x1 0.367 0x1 0.244 0.087'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r3"}', values: '0 stale 0.247 stale stale stale 0 2 stale 32.3 stale stale 0 0.533 10.7 25.3 0.117 0.911 0 stale 0.131 0.712 0 0.076 0.397 0 0.475 0.194 0x1'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r1"}', values: '0.711 0.795 0 12.2 27.5 stale stale 0.725 0.735 0 14.2 29.5 stale stale 0 0.628 1.2 0.203 0.05 0 0.365 0 0.444 0 0.021 0.329 0.477 0x2'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r2"}', values: '0.317 0 0.302 0.527 0 stale stale 0x1 0.432 0 0.323 stale stale 0.484 0 0.255 0x1 1.04 0 0.241 0.505 0.642 0 0.367 0 0.009 0.409 0.988'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r3"}', values: '0 0.593 0.303 0 0.207 stale stale 3.23 18 2.49 0.491 0 stale stale 11.2 26 0 0.911 0.316 0.915 0.496 0.712 0 0.718 0.397 0 0.475 0.198 0.165 0.901'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r1"}', values: '0.728 0.365 0 12.9 27.5 0x1 stale stale 0.839 14.2 29.5 0x1 stale stale 0.89 0.203 0.05 1.24 0.365 0.43 0.444 0.56 0.836 0.329 0.477 0x1 0.251'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r2"}', values: '0.452 0 0.459 0x1 7.7 20.3 stale stale 0.114 0 0.323 13.3 28.6 stale stale 0.308 0x1 0.298 0 0.671 0.505 0 0.815 0.367 0 0.009 0.409 0'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r3"}', values: '0 0.444 0.229 0.651 0.207 0.193 0.031 stale stale 0 0.491 0 0.421 0.414 stale stale 0 0.911 0.316 0 0.496 0x1 0.229 0x1 0.475 0.198 0.165 0.034'}
-      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r1"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_replica_clock_error_seconds{job="holdfast",instance="r1",member="r1"}', values: '0.054x1 0.052 stale stale 0x3 stale stale 0.013 0.003 0.002 0x1 0.123 0.034 0.465 0.521 0.427 0.097 0.14 0.2 0.241 0.219 0.03 0.057 0.041 0.193'}
+      - {series: 'holdfast_replica_clock_error_seconds{job="holdfast",instance="r1",member="r2"}', values: '-0.016 -0.018 -0.016 stale stale stale stale -0.47 -0.031 stale stale -0.122 stale stale -0.263 -0.246 0x1 -0.285 -0.288 -0.326 0x3 -0.076 -0.315 -0.332 -0.336 -0.153'}
+      - {series: 'holdfast_replica_clock_error_seconds{job="holdfast",instance="r1",member="r3"}', values: '0x2 stale stale -0.158 -0.133 stale stale stale stale 0 -0.213 -0.174 stale stale -0.124 -0.331 0x2 -0.284 -0.191 -0.092 -0.012 0x4'}
+      - {series: 'holdfast_replica_clock_error_seconds{job="holdfast",instance="r2",member="r1"}', values: '0x2 stale stale stale stale -0.194 -0.237 -0.173 stale -0.037 stale stale -0.121 -0.115 0 -0.123 -0.046 0x7 -0.046 -0.139 -0.115'}
+      - {series: 'holdfast_replica_clock_error_seconds{job="holdfast",instance="r2",member="r2"}', values: '0.006 0.074 0.025 0x1 stale stale 0x1 0.062 0 0.059 stale stale 0.003 0.002 0.137 0.028 0.121 0.058 0.165 0.179 0.158 0.16 0.019 0.045 0.136 0.138 0.064 0.096'}
+      - {series: 'holdfast_replica_clock_error_seconds{job="holdfast",instance="r2",member="r3"}', values: '-0.055 -0.058 -0.053 -0.21 -0.309 stale stale stale stale 0 -0.132 0 stale stale stale stale -0.559 0x1 -0.176 -0.099 -0.181 -0.205 -0.153 -0.247 -0.207 -0.054 0x2'}
+      - {series: 'holdfast_replica_clock_error_seconds{job="holdfast",instance="r3",member="r1"}', values: '-0.01 -0.103 -0.031 stale stale -0.296 -0.406 stale stale -0.24 stale -0.236 -0.042 -0.194 stale stale -0.147 -0.163 -0.17 0 -0.168 -0.182 0x2 -0.158 -0.184x1 -0.201 -0.214'}
+      - {series: 'holdfast_replica_clock_error_seconds{job="holdfast",instance="r3",member="r2"}', values: '0x2 -0.016 -0.012 stale stale stale stale 0 -0.073 0 stale stale stale stale 0x2 -0.216 0x1 -0.299 -0.234 -0.192 0x4'}
+      - {series: 'holdfast_replica_clock_error_seconds{job="holdfast",instance="r3",member="r3"}', values: '0.012 0.017 0.016 0x3 stale stale 0.093 0 0.092 0x1 stale stale 0.293 0.139 0.044 0.072 0.327 0.318 0.02 0.09 0.138 0.019 0.098 0.157 0.238 0.335'}
+      - {series: 'holdfast_replica_disk_reserve_ratio{job="holdfast",instance="r1",member="r1"}', values: '0.000843x1 0.000842 stale stale 0.000844 0.000843 0.000842 0.000841 stale stale 0.000842x4 0.000841x5 0.000843x3 0.000844 0.000843 0.000844x1'}
+      - {series: 'holdfast_replica_disk_reserve_ratio{job="holdfast",instance="r1",member="r2"}', values: '0.000843x1 0.000842 stale stale 0.000842x2 0.000841 stale stale 0.000842x4 0.000841x5 0.000843x3 0.000844 0.000843 0.000844x1'}
+      - {series: 'holdfast_replica_disk_reserve_ratio{job="holdfast",instance="r1",member="r3"}', values: '0.000843x1 0.000842 stale stale 0.000844 0.000843x2 stale stale 0.000842x4 0.000841x5 0.000843x3 0.000844 0.000843 0.000844x1'}
+      - {series: 'holdfast_replica_disk_reserve_ratio{job="holdfast",instance="r2",member="r1"}', values: '0.000843x1 0.000842x2 stale stale 0.000842 0.000841x2 0.000842 stale stale 0.000842x1 0.000841x5 0.000843x3 0.000844 0.000843 0.000844x1'}
+      - {series: 'holdfast_replica_disk_reserve_ratio{job="holdfast",instance="r2",member="r2"}', values: '0.000843x1 0.000842 0.000843 0.000842 stale stale 0.000842 0.000841x2 0.000842 stale stale 0.000842x1 0.000841x5 0.000843x3 0.000844 0.000843 0.000844x1'}
+      - {series: 'holdfast_replica_disk_reserve_ratio{job="holdfast",instance="r2",member="r3"}', values: '0.000843x1 0.000842x2 stale stale 0.000843x1 0.000841x1 0.000842 stale stale 0.000842x1 0.000841x5 0.000843x3 0.000844 0.000843 0.000844x1'}
+      - {series: 'holdfast_replica_disk_reserve_ratio{job="holdfast",instance="r3",member="r1"}', values: '0.000843x1 0.000842x2 0.000844 0.000843 stale stale 0.000841x1 0.000842x2 stale stale 0.000841x5 0.000843x3 0.000844 0.000843 0.000844x1'}
+      - {series: 'holdfast_replica_disk_reserve_ratio{job="holdfast",instance="r3",member="r2"}', values: '0.000843x1 0.000842 0.000843 0.000842x2 stale stale 0.000841x1 0.000842x2 stale stale 0.000841x5 0.000843x3 0.000844 0.000843 0.000844x1'}
+      - {series: 'holdfast_replica_disk_reserve_ratio{job="holdfast",instance="r3",member="r3"}', values: '0.000843x1 0.000842 0.000843 0.000842 0.000844 0.000843 stale stale 0.000841x1 0.000842x2 stale stale 0.000841x5 0.000843x3 0.000844 0.000843 0.000844x1'}
+      - {series: 'holdfast_replica_leading{job="holdfast",instance="r1"}', values: '0x2 stale stale 1x3 stale stale 0x18'}
+      - {series: 'holdfast_replica_leading{job="holdfast",instance="r2"}', values: '1x4 stale stale 0x4 stale stale 1x15'}
+      - {series: 'holdfast_replica_leading{job="holdfast",instance="r3"}', values: '0x6 stale stale 1x4 stale stale 0x13'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r1"}', values: '0.069 0.081 0 stale stale 0.797 0.746 0.687 0.603 stale stale 0.805 0.696 0.565 0.466 0.363 0.277 0.197 0.099 0.009 0.917 0.876 0.797 0.779 0.746 0.713 0.677 0.643 0.57 0.551'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r2"}', values: '0.069 0.081 0 stale stale 8.86 23.8 0x1 stale stale 0 13.8 28.8 0x3 0.162 0.009 0x9'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r3"}', values: '0.069 0.081 0 stale stale 0.797 0.746 5.72 20.7 stale stale 0 0.696 0.565 10.5 25.5 0.531 0.346 0.162 0.009 0x8 0.551'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r1"}', values: '0.082 0.024 0 11.9 26.9 stale stale 0.512 0.435 2.34 17.3 0.172 stale stale 0.385 0.315 0.195 0.066 0.001 0 0.789 0.726 0.685 0.64 0.599 0.589 0.509 0.47 0.381 0.422'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r2"}', values: '0.195 0.18 0.093 0.001 1 stale stale 0.512 0.435 0.327 0.201 0.172 stale stale 0.385 0.315 0.195 0.066 0.001 0.905 0.789 0.726 0.685 0.64 0.599 0.589 0.509 0.47 0.381 0.422'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r3"}', values: '0.082 0.024 0 0.001 0 stale stale 5.58 20.6 0x2 stale stale 10.5 25.5 0.195 0.727 0.57 0.345 0.136 0.03 0x7'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r1"}', values: '0.064 0x1 11.8 26.7 0.014 0 stale stale 2.31 17.3 0.09 0x1 stale stale 0x3 0.506 0.418 0.401 0.339 0.274 0.266 0.203 0.147 0.088 0.121'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r2"}', values: '0.2 0.173 0.099 0.058 0.011 9.11 24 stale stale 0.284 0.157 0.09 14 29 stale stale 0x2 0.6 0.506 0.418 0.401 0.339 0.274 0.266 0.203 0.147 0.088 0.121'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r3"}', values: '0.2 0.173 0.099 0.058 0.011 0.014 0.905 stale stale 0.284 0.157 0.09 0.968 0.854 stale stale 0.995 0.849 0.749 0.6 0.506 0.418 0.401 0.339 0.274 0.266 0.203 0.147 0.088 0.121'}
+      - {series: 'holdfast_replica_stopped{job="holdfast",instance="r1"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_replica_stopped{job="holdfast",instance="r2"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_replica_stopped{job="holdfast",instance="r3"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r1"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
       - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r2"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
       - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r3"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
-      - {series: 'up{job="holdfast",instance="r1"}', values: '1x2 0x1 1x4 0x1 1x17'}
+      - {series: 'holdfast_total_limit_ratio{job="holdfast",instance="r1"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_total_limit_ratio{job="holdfast",instance="r2"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_total_limit_ratio{job="holdfast",instance="r3"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_unqueued_writes{job="holdfast",instance="r1"}', values: '0x2 stale stale 0x3 stale stale 0x18'}
+      - {series: 'holdfast_unqueued_writes{job="holdfast",instance="r2"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_unqueued_writes{job="holdfast",instance="r3"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'up{job="holdfast",instance="r1"}', values: '1x2 0x1 1x3 0x1 1x18'}
       - {series: 'up{job="holdfast",instance="r2"}', values: '1x4 0x1 1x4 0x1 1x15'}
       - {series: 'up{job="holdfast",instance="r3"}', values: '1x6 0x1 1x4 0x1 1x13'}
     promql_expr_test:
@@ -1029,6 +1188,9 @@ tests:
       - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
       - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="eu"}', values: '0x2 1x26'}
       - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="us"}', values: '1x2 0x26'}
+      - {series: 'holdfast_automatic_failover{job="holdfast",instance="r1"}', values: '0x29'}
+      - {series: 'holdfast_automatic_failover{job="holdfast",instance="r2"}', values: '0x29'}
+      - {series: 'holdfast_automatic_failover{job="holdfast",instance="r3"}', values: '0x29'}
       - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
       - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
       - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="us"}', values: '0x2 1x26'}
@@ -1047,15 +1209,27 @@ tests:
       - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
       - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="eu"}', values: '0x2 1x26'}
       - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="us"}', values: '0x29'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r1"}', values: '1x29'}
+      - {series: 'holdfast_disk_free_bytes{job="holdfast",instance="r1"}', values: '7.97e+10x1 7.98e+10 7.97e+10 7.98e+10 7.96e+10 7.97e+10 7.98e+10x1 7.99e+10x1 7.98e+10x4 7.99e+10x5 7.97e+10x3 7.96e+10 7.97e+10 7.96e+10x1'}
+      - {series: 'holdfast_disk_free_bytes{job="holdfast",instance="r2"}', values: '7.97e+10x1 7.98e+10 7.97e+10 7.98e+10 7.96e+10 7.97e+10 7.98e+10x1 7.99e+10x1 7.98e+10x4 7.99e+10x5 7.97e+10x3 7.96e+10 7.97e+10 7.96e+10x1'}
+      - {series: 'holdfast_disk_free_bytes{job="holdfast",instance="r3"}', values: '7.97e+10x1 7.98e+10 7.97e+10 7.98e+10 7.96e+10 7.97e+10 7.98e+10x1 7.99e+10x1 7.98e+10x4 7.99e+10x5 7.97e+10x3 7.96e+10 7.97e+10 7.96e+10x1'}
+      - {series: 'holdfast_disk_size_bytes{job="holdfast",instance="r1"}', values: '1.01e+11x29'}
+      - {series: 'holdfast_disk_size_bytes{job="holdfast",instance="r2"}', values: '1.01e+11x29'}
+      - {series: 'holdfast_disk_size_bytes{job="holdfast",instance="r3"}', values: '1.01e+11x29'}
+      - {series: 'holdfast_epoch{job="holdfast",instance="r1"}', values: '1x2 2x26'}
+      - {series: 'holdfast_epoch{job="holdfast",instance="r2"}', values: '1x2 2x26'}
+      - {series: 'holdfast_epoch{job="holdfast",instance="r3"}', values: '1x2 2x26'}
+      - {series: 'holdfast_etcd_quota_ratio{job="holdfast",instance="r1",endpoint="127.0.0.1:18517"}', values: '4.96e-05 0.000118 0.000153 0.000212 0.00024 0.000303 0.000332 0.000387 0.000492x1 0.000502 0.00053 0.000679x2 0.000704 0.000837x2 0.000866 0.00102x2 0.00104 0.00119x2 0.00121 0.00133x1'}
+      - {series: 'holdfast_etcd_quota_ratio{job="holdfast",instance="r2",endpoint="127.0.0.1:18517"}', values: '4.96e-05 0.000118 0.000153 0.000212 0.00024 0.000303 0.000332 0.000387 0.000492x1 0.000502 0.000557 0.000679x2 0.000704 0.000837x2 0.000866 0.00102x2 0.00104 0.00119x2 0.00121 0.00133x1'}
+      - {series: 'holdfast_etcd_quota_ratio{job="holdfast",instance="r3",endpoint="127.0.0.1:18517"}', values: '4.77e-05 0.000118 0.000153 0.000212 0.00024 0.000303 0.000332 0.000387 0.000492x1 0.000502 0.000557 0.000679x2 0.000727 0.000837x2 0.000866 0.00102x2 0.00104 0.00119x2 0.00121 0.00133x1'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r1"}', values: '0x29'}
       - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r2"}', values: '0x29'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r3"}', values: '0x29'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r1"}', values: '1x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r3"}', values: '1x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r1"}', values: '0x29'}
       - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r2"}', values: '0x29'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r3"}', values: '0x29'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r1"}', values: '1x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r3"}', values: '1x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r1"}', values: '0x29'}
       - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r2"}', values: '0x29'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r3"}', values: '0x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r3"}', values: '1x29'}
       - {series: 'holdfast_log_reachable{job="holdfast",instance="r1"}', values: '1x29'}
       - {series: 'holdfast_log_reachable{job="holdfast",instance="r2"}', values: '1x29'}
       - {series: 'holdfast_log_reachable{job="holdfast",instance="r3"}', values: '1x29'}
@@ -1077,6 +1251,114 @@ tests:
       - {series: 'holdfast_paused{job="holdfast",instance="r3",region="ap"}', values: '0x2 1x26'}
       - {series: 'holdfast_paused{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
       - {series: 'holdfast_paused{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_primary_blocked_seconds{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_primary_blocked_seconds{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_primary_blocked_seconds{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="awaitsPrimary"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="awaitsReadmission"}', values: '0x2 1x26'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="certificate"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="clock"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="configuration"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="credentials"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="database"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="deadLetterSpace"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="deadLetters"}', values: '0x2 1x26'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="declaration"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="diskFull"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="diskLow"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="diskStalled"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="etcdMember"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="etcdQuota"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="exposed"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="logRejectsWrites"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="logUnreachable"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="nearLimit"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="needsResync"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="needsSnapshot"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="noAddress"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="noDeployment"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="noLeader"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="paused"}', values: '0x2 1x26'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="primaryBlocked"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="replicaSilent"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="replicaUnreachable"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="rowsDiffer"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="sendsFail"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="silent"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="starting"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="storeUnusable"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="totalLimit"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="urlsDiffer"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="awaitsPrimary"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="awaitsReadmission"}', values: '0x2 1x26'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="certificate"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="clock"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="configuration"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="credentials"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="database"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="deadLetterSpace"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="deadLetters"}', values: '0x2 1x26'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="declaration"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="diskFull"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="diskLow"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="diskStalled"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="etcdMember"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="etcdQuota"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="exposed"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="logRejectsWrites"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="logUnreachable"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="nearLimit"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="needsResync"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="needsSnapshot"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="noAddress"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="noDeployment"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="noLeader"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="paused"}', values: '0x2 1x26'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="primaryBlocked"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="replicaSilent"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="replicaUnreachable"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="rowsDiffer"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="sendsFail"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="silent"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="starting"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="storeUnusable"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="totalLimit"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r2",kind="urlsDiffer"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="awaitsPrimary"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="awaitsReadmission"}', values: '0x2 1x26'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="certificate"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="clock"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="configuration"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="credentials"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="database"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="deadLetterSpace"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="deadLetters"}', values: '0x2 1x26'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="declaration"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="diskFull"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="diskLow"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="diskStalled"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="etcdMember"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="etcdQuota"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="exposed"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="logRejectsWrites"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="logUnreachable"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="nearLimit"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="needsResync"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="needsSnapshot"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="noAddress"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="noDeployment"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="noLeader"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="paused"}', values: '0x2 1x26'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="primaryBlocked"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="replicaSilent"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="replicaUnreachable"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="rowsDiffer"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="sendsFail"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="silent"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="starting"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="storeUnusable"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="totalLimit"}', values: '0x29'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r3",kind="urlsDiffer"}', values: '0x29'}
       - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
       - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
       - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="us"}', values: '0x29'}
@@ -1086,13 +1368,13 @@ tests:
       - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
       - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
       - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="us"}', values: '0x29'}
-      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="ap"}', values: '0x2 14.6 29.4 44.5 59.4 74.4 89.6 104 119 135 149 165 180 195 209 224 239 254 269 285 300 314 329 345 359 375 389 405'}
-      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="ap"}', values: '0x2 14.8 29.9 44.9 59.9 74.8 89.7 105 120 135 150 165 180 195 210 225 240 255 270 285 300 315 330 345 360 375 390 405'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="eu"}', values: '0x4 0.013 0x7 0.014 0x14'}
       - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="us"}', values: '0x29'}
-      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="ap"}', values: '0x2 14.6 29.6 44.8 59.6 74.7 89.6 104 119 135 149 165 180 195 210 224 239 254 269 285 300 315 330 345 360 375 390 405'}
-      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="ap"}', values: '0x2 15 29.9 45 59.9 74.8 89.9 105 120 135 150 165 180 195 210 225 240 255 270 285 300 315 330 345 360 375 390 405'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="eu"}', values: '0x28 0.034'}
       - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="us"}', values: '0x29'}
-      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="ap"}', values: '0x2 14.6 29.6 44.8 59.6 74.7 89.6 105 119 135 150 165 180 195 210 225 239 254 269 285 300 315 330 345 360 375 390 405'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="ap"}', values: '0x2 15 29.9 45 59.9 75 89.9 105 120 135 150 165 180 195 210 225 240 255 270 285 300 315 330 345 360 375 390 405'}
       - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
       - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="us"}', values: '0x29'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="failed"}', values: '0x29'}
@@ -1140,18 +1422,48 @@ tests:
       - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
       - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
       - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="us"}', values: '0x29'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r1"}', values: '0.409 0x5 0.793 0x3 0.862 0 0.738 0x5 0.57 0 0.78 0 0.609 0 0.679 0 0.44'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r2"}', values: '0.034 0.023 0.086 0.127 0.099 0.111 0.034 0 0.299 0.276 0.294 0.287 0.148 0.395 0.132 0.305 0.192 0.127 0.098 0.075 0.01 0.578 0.104 0.829 0.055 0.672 0.148 0.768 0.245 0.694'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r3"}', values: '0 0.052 0.124 0.189 0.155 0.092 0.013 0.825 0.018 0.015 0.146 0.155 0 0.267 0 0.192x1 0.187 0.172 0.188 0.276 0 0.463 0 0.387 0 0.445 0 0.473 0'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r1"}', values: '0x6 0.793 0x3 0.862 0 0.738 0x5 0.57 0 0.78 0x2 0.679 0 0.44'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r2"}', values: '0.668 0.023 0.086 0.127 0.099 0.111 0.034 0 0.299 0.276 0.294 0.287 0.148 0.395 0.132 0.305 0.192 0.127 0.098 0.075 0.01 0.578 0.104 0.829 0.055 0.063 0.148 0.768 0.245 0.694'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r3"}', values: '0.634 0.052 0.124 0.189 0.155 0.092 0.013 0.825 0.018 0.015 0.146 0.155 0 0.267 0 0.192x1 0.187 0.172 0.188 0.276 0 0.463 0 0.387 0.425 0.445 0 0.473 0'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r1"}', values: '0 0.982 0x4 0.994 0x6 0.715 0 0.892 0x2 0.001 0x4 0.933 0 0.44'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r2"}', values: '0.668 1 0.086 0.127 0.099 0.111 0.034 0.201 0.299 0.276 0.294 0.287 0.306 0.395 0.421 0 0.192 0 0.098 0.075 0.01 0 0.104 0.038 0.055 0.063 0.148 0 0.245 0.694'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r3"}', values: '0.634 0 0.124 0.189 0.155 0.092 0.013 0 0.018 0.015 0.146 0.155 0.158 0.267 0.289 0.907 0.192 0.064 0.172 0.188 0.276 0.492 0.463 0.256 0.387 0.425 0.445 0.254 0.473 0'}
+      - {series: 'holdfast_replica_clock_error_seconds{job="holdfast",instance="r1",member="r1"}', values: '0.032 0.036x1 0.037 0.018 0.046 0.044 0.045 0.05 0.056 0.045 0.043 0.084 0.048 0.024 0.017 0.036 0.029 0.025 0.037 0.036 0.015 0.013 0.009 0.004 0 0.068 0.063 0 0.022'}
+      - {series: 'holdfast_replica_clock_error_seconds{job="holdfast",instance="r1",member="r2"}', values: '0x3 -0.027 0x6 -0.002 -0.006 0x10 0.001 -0.148 -0.131 0.002 0'}
+      - {series: 'holdfast_replica_clock_error_seconds{job="holdfast",instance="r1",member="r3"}', values: '-0.025x1 -0.022 -0.019 0 -0.019 -0.026 -0.031 -0.018 -0.019 -0.024 -0.04 0x1 -0.013 -0.041 -0.011 -0.032 -0.033 -0.041 -0.054 -0.07 -0.072 -0.076 -0.078 -0.084 0x1 -0.093 -0.028'}
+      - {series: 'holdfast_replica_clock_error_seconds{job="holdfast",instance="r2",member="r1"}', values: '-0.003 -0.062 -0.016 -0.08 -0.267 -0.011 -0.418 -0.48 -0.624 -0.702 -0.578 -0.468 -0.065 0 -0.167 -0.058 -0.549 -0.664 -0.694 -0.567 -0.46 -0.014 -0.044 -0.094 -0.145 0x4'}
+      - {series: 'holdfast_replica_clock_error_seconds{job="holdfast",instance="r2",member="r2"}', values: '0.025 0.021 0.023 0.019 0.017 0.019 0.022 0.027 0.019 0.005 0.018 0.022 0 0.194 0.018 0.024 0.005 0.029 0.033 0.029 0.035 0.07 0.074 0.076 0.077 0.002 0.016 0.007 0.002 0.011'}
+      - {series: 'holdfast_replica_clock_error_seconds{job="holdfast",instance="r2",member="r3"}', values: '0x11 0.003 -0.057 0x10 -0.084 -0.069 -0.062 -0.094 -0.075'}
+      - {series: 'holdfast_replica_clock_error_seconds{job="holdfast",instance="r3",member="r1"}', values: '0x3 -0.192 0x3 -0.761 -0.641 0 -0.207 -0.322 -0.225 0 -0.01 0x7 -0.003 -0.018 -0.007 -0.012 0'}
+      - {series: 'holdfast_replica_clock_error_seconds{job="holdfast",instance="r3",member="r2"}', values: '-0.016 -0.041 -0.036 -0.038 0 -0.034 -0.044x1 -0.051 0x1 -0.034 0x2 -0.044 0 -0.023 -0.041 -0.039 -0.058 -0.014 -0.016 -0.008 -0.004 0x3 -0.023'}
+      - {series: 'holdfast_replica_clock_error_seconds{job="holdfast",instance="r3",member="r3"}', values: '0.002 0.034 0.056 0.152 0.031 0.085 0.405 0.473 0.651 0.004 0.002 0.116 0.002 0.011 0.004 0.158 0.003 0.872 0.067 0.217 0.429 0.462 0.435 0.406 0.338 0.33 0.249 0.214 0.144 0.241'}
+      - {series: 'holdfast_replica_disk_reserve_ratio{job="holdfast",instance="r1",member="r1"}', values: '0.000843x1 0.000842 0.000843x1 0.000844x1 0.000843x1 0.000842 0.000843 0.000844x4 0.000843x1 0.000844x3 0.000846 0.000847x2 0.000848x3'}
+      - {series: 'holdfast_replica_disk_reserve_ratio{job="holdfast",instance="r1",member="r2"}', values: '0.000843x1 0.000842 0.000843x1 0.000844x1 0.000843x1 0.000842 0.000843 0.000844x4 0.000843x1 0.000844x3 0.000846 0.000847x2 0.000848x3'}
+      - {series: 'holdfast_replica_disk_reserve_ratio{job="holdfast",instance="r1",member="r3"}', values: '0.000843x1 0.000842 0.000843x1 0.000844x1 0.000843x1 0.000842 0.000843 0.000844x4 0.000843x1 0.000844x3 0.000846 0.000847x2 0.000848x3'}
+      - {series: 'holdfast_replica_disk_reserve_ratio{job="holdfast",instance="r2",member="r1"}', values: '0.000843x1 0.000842 0.000843x1 0.000844x1 0.000843x1 0.000842 0.000843 0.000844x4 0.000843x1 0.000844x3 0.000846 0.000847x2 0.000848x3'}
+      - {series: 'holdfast_replica_disk_reserve_ratio{job="holdfast",instance="r2",member="r2"}', values: '0.000843x1 0.000842 0.000843x1 0.000844x1 0.000843x1 0.000842 0.000843 0.000844x4 0.000843x1 0.000844x3 0.000846 0.000847x2 0.000848x3'}
+      - {series: 'holdfast_replica_disk_reserve_ratio{job="holdfast",instance="r2",member="r3"}', values: '0.000843x1 0.000842 0.000843x1 0.000844x1 0.000843x1 0.000842 0.000843 0.000844x4 0.000843x1 0.000844x3 0.000846 0.000847x2 0.000848x3'}
+      - {series: 'holdfast_replica_disk_reserve_ratio{job="holdfast",instance="r3",member="r1"}', values: '0.000843x1 0.000842 0.000843x1 0.000844x1 0.000843x1 0.000842 0.000843 0.000844x4 0.000843x1 0.000844x3 0.000846 0.000847x2 0.000848x3'}
+      - {series: 'holdfast_replica_disk_reserve_ratio{job="holdfast",instance="r3",member="r2"}', values: '0.000843x1 0.000842 0.000843x1 0.000844x1 0.000843x1 0.000842 0.000843 0.000844x4 0.000843x1 0.000844x3 0.000846 0.000847x2 0.000848x3'}
+      - {series: 'holdfast_replica_disk_reserve_ratio{job="holdfast",instance="r3",member="r3"}', values: '0.000843x1 0.000842 0.000843x1 0.000844x1 0.000843x1 0.000842 0.000843 0.000844x4 0.000843x1 0.000844x3 0.000846 0.000847x2 0.000848x3'}
+      - {series: 'holdfast_replica_leading{job="holdfast",instance="r1"}', values: '0x29'}
+      - {series: 'holdfast_replica_leading{job="holdfast",instance="r2"}', values: '0x29'}
+      - {series: 'holdfast_replica_leading{job="holdfast",instance="r3"}', values: '1x29'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r1"}', values: '0.087 0.071 0.023 1.04 0.957 0.929 0.845 0.775 0.73 0.637 0.531 0.425 0.304 0.23 0.138 0.021 0.891 0.792 0.676 0.571 0.458 0.42 0.379 0.352 0.314 0.283 0.226 0.201 0.109 0.015'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r2"}', values: '0.087 0.071 0.023 0 0.957 0.929 0.845 0.775 0.73 0.637 0.531 0.425 0.304 0.23 0.138 0.021 0.891 0.792 0.676 0.571 0.458 0.42 0.379 0.352 0.314 0x3 0.015'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r3"}', values: '0.087 0.071 0.023 0x1 0.929 0.845 0.775 0.73 0.637 0.531 0.425 0.304 0.23 0.138 0.021 0.891 0.792 0.676 0.571 0.458 0.42 0.379 0.352 0.314 0.283 0.226 0.201 0.109 0.015'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r1"}', values: '0.078 0.009 0x1 0.014 0x10 0.272 0.11 0x6 0.295 0.228 0.202 0.124 0'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r2"}', values: '0.165 0.143 0.074 0.116 0.014 0 0.916 0.878 0.81 0.741 0.623 0.544 0.419 0.309 0.214 0.114 0.973 0.853 0.734 0.651 0.527 0.446 0.422 0.385 0.327 0.295 0.228 0.202 0.124 0.164'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r3"}', values: '0.165 0.143 0.074 0.116 0.014 0 0.916 0.878 0.81 0.741 0.623 0.544 0x1 0.214 0.114 0.973 0.853 0.734 0.651 0.527 0.446 0.422 0.385 0.327 0.295 0.228 0.202 0.124 0.164'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r1"}', values: '0.161 0.064 0x1 0.045 0x24'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r2"}', values: '0.161 0.064 0x9 0.46 0.369 0x15'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r3"}', values: '0.223 0.185 0.105 0.205 0.045 0.125 0.958 1 0.875 0.84 0.698 0.589 0.46 0.369 0.282 0.201 0.05 0.936 0.814 0.705 0.627 0.546 0.529 0.488 0.421 0.418 0.336 0.284 0.245 0.337'}
+      - {series: 'holdfast_replica_stopped{job="holdfast",instance="r1"}', values: '0x29'}
+      - {series: 'holdfast_replica_stopped{job="holdfast",instance="r2"}', values: '0x29'}
+      - {series: 'holdfast_replica_stopped{job="holdfast",instance="r3"}', values: '0x29'}
       - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r1"}', values: '0x29'}
       - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r2"}', values: '0x29'}
       - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r3"}', values: '0x29'}
+      - {series: 'holdfast_total_limit_ratio{job="holdfast",instance="r1"}', values: '0x29'}
+      - {series: 'holdfast_total_limit_ratio{job="holdfast",instance="r2"}', values: '0x29'}
+      - {series: 'holdfast_total_limit_ratio{job="holdfast",instance="r3"}', values: '0x29'}
+      - {series: 'holdfast_unqueued_writes{job="holdfast",instance="r1"}', values: '0x29'}
+      - {series: 'holdfast_unqueued_writes{job="holdfast",instance="r2"}', values: '0x29'}
+      - {series: 'holdfast_unqueued_writes{job="holdfast",instance="r3"}', values: '0x29'}
       - {series: 'up{job="holdfast",instance="r1"}', values: '1x29'}
       - {series: 'up{job="holdfast",instance="r2"}', values: '1x29'}
       - {series: 'up{job="holdfast",instance="r3"}', values: '1x29'}
@@ -1161,4 +1473,4 @@ tests:
         exp_samples: []
       - expr: max by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
         eval_time: 435s
-        exp_samples: [{"labels": "{alertname=\"HoldfastDeadLetters\"}", "value": 1}, {"labels": "{alertname=\"HoldfastAwaitsReadmission\"}", "value": 1}, {"labels": "{alertname=\"HoldfastReplayPaused\"}", "value": 1}, {"labels": "{alertname=\"HoldfastQueueOld\"}", "value": 1}]
+        exp_samples: [{"labels": "{alertname=\"HoldfastDeadLetters\"}", "value": 1}, {"labels": "{alertname=\"HoldfastAwaitsReadmission\"}", "value": 1}, {"labels": "{alertname=\"HoldfastReplayPaused\"}", "value": 1}, {"labels": "{alertname=\"HoldfastQueueOld\"}", "value": 1}, {"labels": "{alertname=\"HoldfastPrimaryChanged\"}", "value": 1}]

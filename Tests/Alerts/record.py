@@ -148,7 +148,7 @@ def forgotten_chores(cluster):
     cluster.post("/fail?region=us&to=eu")
     cluster.primary = "eu"
     cluster.post("/pause?region=ap")
-    return ["DeadLetters", "AwaitsReadmission", "ReplayPaused", "QueueOld"]
+    return ["DeadLetters", "AwaitsReadmission", "ReplayPaused", "QueueOld", "PrimaryChanged"]
 
 
 def series(values):
