@@ -16,6 +16,7 @@ lock = threading.Lock()
 PROBE_ANSWERS: dict[str, dict[str, int | None]] = {
     "dead_behind_filter": {"POST": 502, "GET": 403, "OPTIONS": 403},
     "dead_behind_cors": {"POST": 502, "GET": 502, "OPTIONS": 204},
+    "dead_behind_resets": {"POST": None, "GET": 503, "OPTIONS": 503},
     "crashes_on_empty": {"POST": None, "GET": 501, "OPTIONS": 204},
     "crashes_behind_proxy": {"POST": 502, "GET": 501, "OPTIONS": 204},
 }

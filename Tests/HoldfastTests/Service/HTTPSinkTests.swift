@@ -71,7 +71,7 @@ import Testing
     @Test("a probe succeeds only if the service answers, also one that fails on an empty batch") func probes()
         async throws
     {
-        for path in ["dead_behind_filter", "dead_behind_cors", "308"] {
+        for path in ["dead_behind_filter", "dead_behind_cors", "dead_behind_resets", "308"] {
             await #expect(throws: RegionUnavailable.self, "\(path)") { try await sink(path).probe() }
         }
         for path in ["crashes_on_empty", "crashes_behind_proxy", "204"] { try await sink(path).probe() }
