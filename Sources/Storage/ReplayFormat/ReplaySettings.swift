@@ -48,7 +48,7 @@ public struct ReplaySettings: Sendable, Hashable {
     /// The upper bound of the backoff after the first failure, in milliseconds; 100 by default.
     ///
     /// The bound doubles with each further failure, up to ``backoffMaxMilliseconds``. A value above the default is also
-    /// the shortest backoff, even after a rate limiter's refusal.
+    /// the shortest backoff, even after a rate limiter's refusal. After other failures, a heartbeat can still end it.
     public var backoffBaseMilliseconds: UInt32
     /// The cap on the exponential backoff, in milliseconds; 30 s by default.
     public var backoffMaxMilliseconds: UInt32

@@ -64,7 +64,8 @@ extension Region {
         @Option(
             help: ArgumentHelp(
                 "The maximum retry delay after the first failure; it doubles with each further failure. "
-                    + "A value above the default of 100ms is also the minimum delay of every retry.",
+                    + "A value above the default of 100ms is also the minimum delay. Only a heartbeat can end that "
+                    + "early, and never after a 429, a 503 or a rejection.",
                 valueName: "duration"
             )
         )
