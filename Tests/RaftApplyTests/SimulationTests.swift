@@ -79,7 +79,12 @@ import Testing
         arguments: ["local", "log", "plug"]
     )
     func detection(setup: String) async throws {
-        try await simulate("--detection true --members 3 --rounds \(setup == "local" ? 8 : 2) --setup \(setup)")
+        try await simulate("--scenario detection --members 3 --rounds \(setup == "local" ? 8 : 2) --setup \(setup)")
+    }
+
+    @Test("only a region that reaches the controller is promoted", arguments: ["local", "log", "plug"])
+    func successor(setup: String) async throws {
+        try await simulate("--scenario successor --members 3 --rounds \(setup == "local" ? 8 : 2) --setup \(setup)")
     }
 
     @Test("a region that was cut off gets its writes later") func cutOff() async throws {

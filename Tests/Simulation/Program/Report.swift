@@ -10,7 +10,7 @@ enum RarePath: String, CaseIterable {
     case changeOfLeader, memberGaveWay, waitForSpace, installedSnapshot, trimmedLog, compaction
     case repeatedBatch, repeatedAppend, fullQueue, expiredWrites
     case namedPrimary, lateAcknowledgement
-    case silentRegion, returnBeforeDeadline
+    case silentRegion, returnBeforeDeadline, noSuccessor
     case refusedChange, comparedMap, resynchronisedMap, jumpOfSequences, twinDelivery
 }
 

@@ -8,6 +8,8 @@ import Foundation
         discussion: "The seed selects every setting that is not given."
     )
 
+    enum Kind: String, CaseIterable, ExpressibleByArgument { case faults, detection, successor }
+
     @Option(help: "The seed, which reproduces the run exactly.") var seed: UInt64 = 0
     @Option(help: "What the regions use as their controller.") var setup: Setup?
     @Option(help: "The number of replicas: 3 or 5.") var members: Int?
@@ -19,8 +21,8 @@ import Foundation
         Plan.Victim?
     @Option(help: "The number of faults in each round.") var overlap: Int?
     @Option(help: "The number of rounds of faults.") var rounds: Int?
-    @Option(help: "Whether to test only the failure detector, on a region whose load balancer fails.") var detection:
-        Bool?
+    @Option(help: "What to test: faults under a workload, the failure detector, or the choice of a successor.")
+    var scenario: Kind?
     @Flag(help: "Runs the conformance suites on the simulated engines instead.") var conformance = false
     @Flag(help: "Prints the library's log and every fault.") var verbose = false
 
@@ -56,18 +58,21 @@ import Foundation
         scheduler_start(seed)
         Task { [self] in
             do {
-                if conformance {
-                    try await checkConformance()
-                } else if detection ?? (faults.isEmpty && workload == nil && Int.random(in: 0..<12) == 0) {
-                    try await DetectionScenario(Plan(self)).run()
-                } else {
-                    try await Scenario(Plan(self)).run()
-                }
+                if conformance { try await checkConformance() } else { try await runScenario() }
                 report.pass()
             } catch {
                 report.fail("\(error)")
             }
         }
         scheduler_run()
+    }
+
+    private func runScenario() async throws {
+        let weighted = [.detection, .successor] + Array(repeating: Kind.faults, count: 14)
+        switch scenario ?? (faults.isEmpty && workload == nil ? choose(weighted) : .faults) {
+        case .faults: try await Scenario(Plan(self)).run()
+        case .detection: try await DetectionScenario(Plan(self)).run()
+        case .successor: try await SuccessorScenario(Plan(self)).run()
+        }
     }
 }
