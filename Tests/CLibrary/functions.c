@@ -50,6 +50,8 @@ static void each_call_fails(holdfast_plug *plug, const char *code) {
     FAILS(code, holdfast_apply(plug, 1, NULL, 0));
     FAILS(code, holdfast_check_append(plug, &blue, 1, eu, 1, NULL));
     FAILS(code, holdfast_apply_append(plug, 1, 0, &blue, 1, eu, 1));
+    FAILS(code, holdfast_begin_write(plug, NULL));
+    holdfast_end_write(plug);
     FAILS(code, holdfast_sync(plug, NULL));
     FAILS(code, holdfast_snapshot(plug, "file"));
     FAILS(code, holdfast_restore(plug, "file"));
@@ -200,6 +202,23 @@ static void the_leader_delivers(const char *url) {
     stop(&member);
 }
 
+// test_outbox.py has the cases with a controller that responds.
+static void no_write_begins_without_a_lease(void) {
+    host plain = {0}, outbox = {0};
+    start(&plain, "plain", "");
+    INVALID(holdfast_begin_write(plain.plug, NULL));
+    holdfast_end_write(plain.plug);
+    stop(&plain);
+
+    start(&outbox, "outbox", TEXT(,"controller":{"url":"http://127.0.0.1:1","region":"us"}));
+    deploy(&outbox);
+    AWAIT(answers(&outbox, "health {}", "did not respond"));
+    uint64_t epoch = 7;
+    FAILS("notLeader", holdfast_begin_write(outbox.plug, &epoch));
+    CHECK(epoch == 7);
+    stop(&outbox);
+}
+
 static atomic_int batches;
 
 static void *consume(void *plug) {
@@ -304,6 +323,7 @@ int main(int count, char **arguments) {
     a_foreign_entry_stops_the_member();
     each_member_has_its_own_metrics();
     the_leader_delivers(arguments[1]);
+    no_write_begins_without_a_lease();
     failed_proposals_are_retried();
     closing_ends_waiting_calls_and_tickets();
     the_default_log_survives_a_closed_pipe();
