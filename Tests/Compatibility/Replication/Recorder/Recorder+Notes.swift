@@ -55,6 +55,9 @@ extension Recorder {
         #if !RELEASE_1_1_0 && !RELEASE_1_2_0 && !RELEASE_1_3_0
         health.isLeading = true
         #endif
+        #if !RELEASE_1_1_0 && !RELEASE_1_2_0 && !RELEASE_1_3_0 && !RELEASE_1_4_0
+        health.leaseRequestAges = ["eu": 20]
+        #endif
         var report = MemberReport(
             member: "complete",
             syncedIndex: 1,
