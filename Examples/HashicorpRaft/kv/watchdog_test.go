@@ -56,8 +56,10 @@ func TestAProcessThatWasFrozenDuringAWriteContinues(t *testing.T) {
 	const childVariable = "RAFTKV_FROZEN_CHILD"
 	if os.Getenv(childVariable) != "" {
 		l := watchedLog{logStore: slowLog{wait: func() {
+			// The watcher sees the write before the freeze.
+			time.Sleep(2 * watchInterval)
 			check(t, syscall.Kill(os.Getpid(), syscall.SIGSTOP))
-			// The watcher gets its turn while the write is still in progress, whenever the signal takes effect.
+			// It also sees the write after the thaw, whenever the signal takes effect.
 			for i := 0; i < 4; i++ {
 				time.Sleep(watchInterval)
 			}
