@@ -22,8 +22,8 @@ const (
 var (
 	errNoQuorum = errors.New("this member knows no leader")
 	errCutOff   = errors.New("this member's entries do not pass through the log")
-	errUnformed = errors.New("this member's log has no queues: if the cluster is new, send POST /replication to its " +
-		"leader; if the member has lost its disk, start it empty and without -bootstrap")
+	errUnformed = errors.New("this member has no queues, or is still starting; a new cluster needs " +
+		"POST /replication, and a member that has lost its disk must start empty and without -bootstrap")
 )
 
 // Ready returns nil if a load balancer should send requests to this member. It does not depend on the lease, because a
