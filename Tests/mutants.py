@@ -279,7 +279,7 @@ MUTANTS = [
     ),
     (
         "a replica applies a log that has another command where its last one was",
-        REPLICA + "Replica/Replica+History.swift",
+        REPLICA + "Log/LogFollower+History.swift",
         "guard entry.index == index else {",
         "if ON { return nil }\n@",
         "ReplicaTests/wentBackAndOn|NodeTests/wentBack",
@@ -300,16 +300,16 @@ MUTANTS = [
     ),
     (
         "the log is trimmed beyond the newest snapshot",
-        REPLICA + "Replica/LogRetention.swift",
+        REPLICA + "Log/LogRetention.swift",
         "through = min(through, keepsSnapshot ? snapshotIndex : redundantIndex)",
         "if !ON { @ }",
         "ReplicaTests/quiet",
     ),
     (
         "no snapshot is made for a member that cannot get the newest one",
-        REPLICA + "Replica/Replica+Trim.swift",
-        "if isMissed || growth",
-        "if isMissed && !ON || growth",
+        REPLICA + "Log/LogFollower+Trim.swift",
+        "if isMissed || state.growth",
+        "if isMissed && !ON || state.growth",
         "ReplicaTests/snapshotGone",
     ),
     (
@@ -377,14 +377,14 @@ MUTANTS = [
     ),
     (
         "a restart forgets the size of the log",
-        REPLICA + "Replica/LogGrowth.swift",
+        REPLICA + "Log/LogGrowth.swift",
         "earlier + later",
         "ON ? later : @",
         "LogRetentionTests/restarts",
     ),
     (
         "the log is trimmed during a snapshot's transfer",
-        REPLICA + "Replica/LogRetention.swift",
+        REPLICA + "Log/LogRetention.swift",
         "held >= growth.trimmedThrough",
         "!ON && @",
         "LogRetentionTests/transfer",
@@ -1648,8 +1648,8 @@ MUTANTS = [
     (
         "compact: the old dictionary stays",
         STORE_TOOLS + "Copy/StoreRewrite.swift",
-        "|| rewriting.mergesBlocks && !dictionaries.isEmpty",
-        "|| !ON && rewriting.mergesBlocks && !dictionaries.isEmpty",
+        "|| isCompaction && !dictionaries.isEmpty",
+        "|| !ON && isCompaction && !dictionaries.isEmpty",
         "DropCommandTests/erased",
     ),
     (

@@ -27,9 +27,6 @@ extension Replica {
         let fullDisk = LogThrottle()
     }
 
-    /// The number of maintenance rounds between deletions of old snapshots, each of which costs a request to the log.
-    private static let roundsPerDiscard = 5
-
     /// Syncs and measures the store, and frees space, until the task is cancelled.
     func runStoreMaintenance(_ status: StoreRounds) async -> HoldfastError? {
         var rounds = Rounds()
@@ -62,15 +59,8 @@ extension Replica {
         status.last.withLock { $0 = stored }
         status.ended.wakeAll()
         await reportGauges()
-        guard case .log(let log, let transport) = source else { return }
         rounds.number += 1
-        guard rounds.number % Self.roundsPerDiscard == 0 else { return }
-        var retention = retention(hasTransport: transport != nil)
-        if let transport, let newest = try await log.newestSnapshot() {
-            retention.snapshot = newest
-            await transport.discardSnapshots(of: options.name, before: newest.index)
-        }
-        if !isLeading { growth.withLock { $0.forgetTrimmable(retention) } }
+        try await follower?.discardSnapshotsIfDue(inRound: rounds.number)
     }
 
     /// Syncs the store, and returns the index that is on disk; nil if the disk is full.

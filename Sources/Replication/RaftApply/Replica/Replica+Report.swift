@@ -1,15 +1,11 @@
 internal import Holdfast
 internal import HoldfastPlatform
-private import Logging
 internal import RegionFailover
 package import ReplayStore
 
 // The exchange of reports between the members. Nothing in it waits for the disk.
 
 extension Replica {
-    /// The number of maintenance rounds for which the engine keeps the old versions of the reports.
-    private static let historyRounds: Int64 = 60
-
     /// Reports after each maintenance round, and compares the members' digests, until the task is cancelled.
     ///
     /// If a round is overdue, the member reports without it. The other members thus learn what is wrong with this one,
@@ -24,10 +20,10 @@ extension Replica {
             version = rounds.ended.version(of: nil)
             let stored = rounds.last.withLock { $0 }
             do throws(HoldfastError) {
-                if case .log(let log, _) = source {
+                if let follower {
                     // The first call reads the reports, so this member never overwrites its own report of a loss.
-                    try await measureEarlierEntries(log)
-                    try await checkReports(condition.withLock { $0.table.members.map(\.report) }, log)
+                    try await follower.measureEarlierEntries()
+                    try await follower.checkReports(condition.withLock { $0.table.members.map(\.report) })
                 }
                 try await engine.report(makeReport(stored))
                 let now = clock.steadyMilliseconds
@@ -37,7 +33,7 @@ extension Replica {
                 let listened = now - (firstReportAt ?? now)
                 let mayLack = mayLackMembers(knowing: reports.count, after: listened, isRestart: isRestart)
                 try compareDigests(stored.digests, reports, mayLackMembers: mayLack)
-                await discardHistoryIfDue()
+                await follower?.discardHistoryIfDue()
             } catch {
                 guard error.isOutage else { return stateMachine.stop(error) }
             }
@@ -60,7 +56,7 @@ extension Replica {
         health.isCatchingUp = !isUpToDate
         health.heldIndex = transfer.index.map { max($0, stored.synced) }
         health.snapshotFailure = transfer.failure
-        health.log = growth.withLock { $0.summary }
+        health.log = follower?.state.growth.withLock { $0.summary } ?? []
         if stateMachine.machine?.configuration.leaseMilliseconds != nil {
             health.leaseRequestAges = Dictionary(uniqueKeysWithValues: leases.requestAges.map { ($0.rawValue, $1) })
         }
@@ -127,60 +123,6 @@ extension Replica {
                 (try? await Task.sleep(for: .milliseconds(100))) != nil
             else { return }
             try await readMembers()
-        }
-    }
-
-    // MARK: The size of the log
-
-    /// Counts the entries from before this replica was created; only the first successful call does anything.
-    private func measureEarlierEntries(_ log: any ReplicatedLog) async throws(HoldfastError) {
-        guard let start = growth.withLock({ $0.unmeasuredThrough }) else { return }
-        var spans: [LogGrowth.Span] = []
-        if let previous = try await readMembers().members.first(where: { $0.report.member == options.name })?.report {
-            // Entries after `start` were lost in a crash, and are counted when they are applied again.
-            for var span in previous.health?.log ?? [] where spans.last?.index != start {
-                span.index = min(span.index, start)
-                spans.append(span)
-            }
-            // The previous process may have applied more entries after its last report.
-            let reported = spans.last?.index ?? previous.syncedIndex
-            if reported < start { spans += try await entrySpans(of: log, after: reported, through: start) }
-        }
-        growth.withLock { $0.prepend(spans) }
-    }
-
-    private func entrySpans(of log: any ReplicatedLog, after first: UInt64, through last: UInt64)
-        async throws(HoldfastError) -> [LogGrowth.Span]
-    {
-        var spans: [LogGrowth.Span] = []
-        try await mappingLogErrors {
-            for try await delivery in log.entries(after: first) {
-                guard case .entries(let entries) = delivery else { return }
-                spans += entries.filter { $0.index <= last }.map(LogGrowth.Span.init)
-                if entries.contains(where: { $0.index >= last }) { return }
-            }
-        }
-        return spans
-    }
-
-    /// Lets the engine discard old reports.
-    ///
-    /// Every member does this, because there are reports even without a leader.
-    private func discardHistoryIfDue() async {
-        let elapsed = clock.source.elapsedMilliseconds
-        guard case .log(let log, _) = source, duties.withLock({ $0.discarding.isDue(at: elapsed) }) else { return }
-        do throws(HoldfastError) {
-            let age = Self.historyRounds * min(options.maintenanceMilliseconds, 60_000)
-            try await log.discardHistory(at: clock.now.time.milliseconds, olderThan: age)
-            duties.withLock { $0.discarding = RetryState() }
-        } catch {
-            guard duties.withLock({ $0.discarding.recordFailure(error, at: elapsed) }), !Task.isCancelled else {
-                return
-            }
-            options.logger.warning(
-                "The history of the log cannot be compacted, and is growing; retrying",
-                metadata: ["holdfast.error": "\(error)"]
-            )
         }
     }
 }

@@ -57,8 +57,8 @@ public struct ReplicaOptions: Sendable {
 public final class Replica: Sendable {
     /// How the replica receives committed log entries.
     enum Source: Sendable {
-        /// The replica reads the entries from a log, and fetches snapshots if it has a transport.
-        case log(any ReplicatedLog, (any SnapshotTransport)?)
+        /// The replica reads the entries from a log; see ``LogFollower``.
+        case log(LogFollower.State)
         /// The engine delivers the entries through callbacks, and manages the log and the snapshots itself.
         case callbacks(PluggedEngine)
     }
@@ -86,7 +86,6 @@ public final class Replica: Sendable {
     let progress = Lock(ReplicaProgress())
     let duties = Lock(LeaderDuties())
     let condition: Lock<ReplicaCondition>
-    let growth: Lock<LogGrowth>
     let admission = Lock(SpaceAdmission())
     /// When this member last heard from each region, on its steady clock.
     let lastHeartbeats = Lock<[RegionID: Int64]>([:])
@@ -95,8 +94,11 @@ public final class Replica: Sendable {
     let servedBatches = Lock<[RegionID: ServedBatch]>([:])
     /// Set once this plug is one region's outbox.
     let outbox = Lock<Outbox?>(nil)
-    /// Held while entries are applied, and while another store replaces the current one.
-    let storeChanges = AsyncSemaphore(1)
+
+    /// The reader of the log; nil for a plug.
+    var follower: LogFollower? {
+        if case .log(let state) = source { LogFollower(replica: self, state: state) } else { nil }
+    }
 
     /// Set if this replica needs a snapshot and cannot get one: the newest snapshot's index, or 0 if none is published.
     ///
@@ -126,13 +128,13 @@ public final class Replica: Sendable {
     /// Why the log could not be trimmed, or its history not be discarded; nil if the last attempts succeeded.
     ///
     /// Until a trim succeeds, the log grows. Everything else works.
-    public var trimFailure: HoldfastError? { duties.withLock { $0.trimming.failure ?? $0.discarding.failure } }
+    public var trimFailure: HoldfastError? { follower?.trimFailure }
 
     /// The replicated log that this replica reads.
     ///
     /// The replica of a ``RaftPlug`` reads none, so use ``engine`` there.
     public var log: any ReplicatedLog {
-        guard case .log(let log, _) = source else {
+        guard let log = follower?.log else {
             preconditionFailure("the replica of a RaftPlug has no 'log': use its 'engine'")
         }
         return log
@@ -161,7 +163,7 @@ public final class Replica: Sendable {
         self.init(
             stateMachine: stateMachine,
             engine: log,
-            source: .log(log, transport),
+            source: .log(LogFollower.State(log, transport: transport, applied: stateMachine.applied.index)),
             options: options,
             whileLeading: whileLeading,
             time: time
@@ -187,7 +189,6 @@ public final class Replica: Sendable {
         applied = AppliedSignal(stateMachine.applied.index)
         proposals = ProposalTable(options)
         condition = Lock(ReplicaCondition(options, at: clock.steadyMilliseconds))
-        growth = Lock(LogGrowth(unmeasuredThrough: stateMachine.applied.index))
     }
 
     /// Applies the log and does the replica's other work, until the task is cancelled or the replica must stop.
@@ -201,7 +202,7 @@ public final class Replica: Sendable {
         let failure = await withTaskGroup(of: HoldfastError?.self) { group in
             group.addTask {
                 switch self.source {
-                case .log(let log, let transport): await self.runApplyLoop(log, transport: transport)
+                case .log(let state): await LogFollower(replica: self, state: state).run()
                 case .callbacks(let engine): await self.runApplyLoop(engine)
                 }
             }
@@ -232,92 +233,8 @@ public final class Replica: Sendable {
         _ = try? await stateMachine.sync()
         guard let failure else { return }
         gauges.report(.stopped, failure.code != .closed)
-        await reportConfirmedLoss()
+        await follower?.reportConfirmedLoss()
         throw failure
-    }
-}
-
-// MARK: - Applying a log that the replica reads itself
-
-extension Replica {
-    /// Applies the log until the task is cancelled, or until an error stops the replica.
-    func runApplyLoop(_ log: any ReplicatedLog, transport: (any SnapshotTransport)?) async -> HoldfastError? {
-        var wait = Backoff()
-        let outage = LogThrottle()
-        while !Task.isCancelled {
-            do throws(HoldfastError) {
-                // This precedes any snapshot, which would replace the commands that the log has lost.
-                try await checkHistory(of: log)
-                if outage.end() { options.logger.notice("The log is reachable again") }
-                if let transport { try await catchUpBySnapshot(log, transport) }
-                var compacted: UInt64?
-                try await mappingLogErrors {
-                    compacted = try await withTaskExecutorPreference(self.options.executor) {
-                        try await self.applyEntries(log)
-                    }
-                }
-                if let compacted, try await !installRequiredSnapshot(beyond: compacted, log: log, transport: transport)
-                {
-                    await wait.pause(clock.source)
-                } else {
-                    wait = Backoff()
-                }
-            } catch {
-                guard error.isOutage || waitsForSpace(after: error) else { return stateMachine.stop(error) }
-                if error.isOutage, outage.admit() != nil {
-                    options.logger.warning("The log cannot be reached", metadata: ["holdfast.error": "\(error)"])
-                }
-                await wait.pause(clock.source)
-            }
-        }
-        return nil
-    }
-
-    /// Applies entries until the stream ends, or until the next entries turn out to have been trimmed.
-    ///
-    /// - Returns: The index through which the log was trimmed, which a snapshot must cover; nil if the stream ended.
-    private func applyEntries(_ log: any ReplicatedLog) async throws -> UInt64? {
-        // Start with the last applied entry, unless it has been trimmed. That ties the stream to this replica's
-        // history, even if the log is restored before the next entry arrives.
-        let trimmed = try await applyEntries(log, after: max(stateMachine.applied.index, 1) - 1)
-        guard let trimmed, trimmed == stateMachine.applied.index else { return trimmed }
-        return try await applyEntries(log, after: trimmed)
-    }
-
-    private func applyEntries(_ log: any ReplicatedLog, after start: UInt64) async throws -> UInt64? {
-        var awaitsLastApplied = start < stateMachine.applied.index
-        for try await delivery in log.entries(after: start) {
-            if let failure = stateMachine.failure { throw failure }
-            switch delivery {
-            case .entries(var entries):
-                if awaitsLastApplied {
-                    guard let place = entries.firstIndex(where: { $0.index > start }) else { continue }
-                    try checkIsLastApplied(entries[place])
-                    awaitsLastApplied = false
-                    entries.removeSubrange(...place)
-                    if entries.isEmpty { continue }
-                }
-                // Count them first: after a full disk, the entries that did fit are not delivered again.
-                growth.withLock { $0.add(entries) }
-                try await storeChanges.with { try await apply(entries) }
-            case .compacted(let index): return index
-            }
-        }
-        return nil
-    }
-
-    /// Runs `body`, which reads the log, ignoring cancellation and converting unknown errors to `logUnavailable`.
-    func mappingLogErrors(_ body: () async throws -> Void) async throws(HoldfastError) {
-        do {
-            try await body()
-        } catch let error as HoldfastError {
-            // Only `checkHistory` decides that the log has lost commands.
-            throw error.code == .logWentBack ? Self.unconfirmedLossError(error) : error
-        } catch is CancellationError {
-            return
-        } catch {
-            throw HoldfastError(code: .logUnavailable, message: "Reading the log failed: \(error).")
-        }
     }
 
     /// Applies entries, and delivers the outcomes of this process's proposals.

@@ -41,23 +41,23 @@ extension MemberReport {
     fileprivate var reportsLoss: Bool { health?.hasLostCommands == true }
 }
 
-extension Replica {
+extension LogFollower {
     /// Throws `logWentBack` or `logConflict` if this is another log, or if it has lost commands of any replica.
     ///
     /// One response can be stale or misrouted, whereas a real fault persists. A fault therefore counts only if a
     /// second check, which reads everything again, finds it too. Otherwise the error is `logUnavailable`.
-    func checkHistory(of log: any ReplicatedLog) async throws(HoldfastError) {
-        guard let suspected = try await findFault(in: log) else { return }
-        guard let fault = try await findFault(in: log), fault.kind == suspected.kind, !Task.isCancelled else {
+    func checkHistory() async throws(HoldfastError) {
+        guard let suspected = try await findFault() else { return }
+        guard let fault = try await findFault(), fault.kind == suspected.kind, !Task.isCancelled else {
             throw Self.unconfirmedLossError(suspected.error)
         }
-        if fault.kind == .loss { progress.withLock { $0.hasConfirmedLoss = true } }
+        if fault.kind == .loss { replica.progress.withLock { $0.hasConfirmedLoss = true } }
         throw fault.error
     }
 
     /// Checks the history again if a member has reported that the log has lost commands.
-    func checkReports(_ reports: [MemberReport], _ log: any ReplicatedLog) async throws(HoldfastError) {
-        if reports.contains(where: \.reportsLoss) { try await checkHistory(of: log) }
+    func checkReports(_ reports: [MemberReport]) async throws(HoldfastError) {
+        if reports.contains(where: \.reportsLoss) { try await checkHistory() }
     }
 
     /// Turns a sign of a loss into an outage, after which the replica checks the history again.
@@ -70,7 +70,7 @@ extension Replica {
         )
     }
 
-    private func findFault(in log: any ReplicatedLog) async throws(HoldfastError) -> HistoryFault? {
+    private func findFault() async throws(HoldfastError) -> HistoryFault? {
         // Read the applied index first, because more entries may be applied while the request is in flight.
         let index = stateMachine.applied.index
         let identity = try await log.identity()
@@ -90,7 +90,7 @@ extension Replica {
             .map { "'\($0.member)' (applied index \($0.syncedIndex))" }
         guard witnesses.isEmpty else {
             // This replica may have even more of the lost commands, and must then report that itself.
-            if let fault = try await findFaultAtAppliedIndex(in: log) { return fault }
+            if let fault = try await findFaultAtAppliedIndex() { return fault }
             return HistoryFault(
                 .reportedLoss,
                 "A replica has reported that the log has lost commands that were acknowledged. These replicas still "
@@ -101,15 +101,15 @@ extension Replica {
         // Use the read index (`barrier`) as the target for catching up. The log's last index may belong to an internal
         // entry of the engine, which this replica would never apply.
         let present = try await log.barrier()
-        progress.withLock { $0.catchUpIndex = present }
-        return try await findFaultAtAppliedIndex(in: log)
+        replica.progress.withLock { $0.catchUpIndex = present }
+        return try await findFaultAtAppliedIndex()
     }
 
     /// Verifies that the log still has the same entry at this replica's applied index.
     ///
     /// A missing or different entry means that the log was restored from an older state and has grown since. The check
     /// is skipped if the entry has been trimmed.
-    private func findFaultAtAppliedIndex(in log: any ReplicatedLog) async throws(HoldfastError) -> HistoryFault? {
+    private func findFaultAtAppliedIndex() async throws(HoldfastError) -> HistoryFault? {
         let last = stateMachine.holder.published.applied
         guard last.index > 0 else { return nil }
         var entry: LogEntry?
@@ -145,9 +145,9 @@ extension Replica {
 
     /// Tells the other members if this replica has confirmed that the log lacks commands that it has applied.
     func reportConfirmedLoss() async {
-        guard case .log(let log, _) = source, progress.withLock({ $0.hasConfirmedLoss }) else { return }
+        guard replica.progress.withLock({ $0.hasConfirmedLoss }) else { return }
         do throws(HoldfastError) {
-            var last = makeReport(StoreStatus(synced: stateMachine.applied.index))
+            var last = replica.makeReport(StoreStatus(synced: stateMachine.applied.index))
             last.health?.hasLostCommands = true
             try await log.report(last)
         } catch {

@@ -7,38 +7,46 @@ package import ReplayStore
 // The leader publishes snapshots and trims the log; ``LogRetention`` decides when.
 
 extension Replica {
+    /// Writes a snapshot, offers it to the other members, and publishes its manifest; a plug cannot do that.
+    package func publishSnapshot(through transport: any SnapshotTransport) async throws(HoldfastError) {
+        guard let follower else { preconditionFailure("the replica of a RaftPlug publishes no snapshots") }
+        try await follower.publishSnapshot(through: transport)
+    }
+}
+
+extension LogFollower {
+    /// See ``Replica/trimFailure``.
+    var trimFailure: HoldfastError? {
+        state.trimming.withLock { $0.failure } ?? state.discarding.withLock { $0.failure }
+    }
+
     /// Uses the reports that were read last.
     ///
     /// If one is outdated, that only makes the leader keep more of the log.
-    func retention(hasTransport: Bool) -> LogRetention {
-        let table = condition.withLock { $0.table }
+    var retention: LogRetention {
+        let table = replica.condition.withLock { $0.table }
         let (reports, held) = (table.members.map(\.report), table.live.compactMap(\.health?.heldIndex))
-        return LogRetention(options: options, members: reports, hasTransport: hasTransport, heldIndices: held)
+        return LogRetention(options: options, members: reports, hasTransport: transport != nil, heldIndices: held)
     }
 
     /// Publishes a snapshot and trims the log, if either is due.
-    func snapshotAndTrim(
-        _ log: any ReplicatedLog,
-        transport: (any SnapshotTransport)?,
-        session: ReplicaSession,
-        attempts: inout SnapshotAttempts
-    ) async throws(HoldfastError) {
-        var retention = retention(hasTransport: transport != nil)
+    func snapshotAndTrim(session: ReplicaSession, attempts: inout SnapshotAttempts) async throws(HoldfastError) {
+        var retention = retention
         if let transport {
             retention.snapshot = try await log.newestSnapshot()
             let live = try await stateMachine.store.pageBytes().live
             let isMissed = attempts.isNeededByMember(
                 retention,
                 applied: stateMachine.applied.index,
-                trimmed: growth.withLock { $0.trimmedThrough }
+                trimmed: state.growth.withLock { $0.trimmedThrough }
             )
-            if isMissed || growth.withLock({ retention.isSnapshotDue($0, liveBytes: live) }),
+            if isMissed || state.growth.withLock({ retention.isSnapshotDue($0, liveBytes: live) }),
                 try await attemptSnapshot(after: retention.snapshotIndex, transport, session, &attempts.retry)
             {
                 retention.snapshot = try await log.newestSnapshot()
             }
         }
-        try await trimIfDue(log, retention)
+        try await trimIfDue(retention)
     }
 
     /// Publishes a snapshot, and returns whether it did.
@@ -71,9 +79,8 @@ extension Replica {
         return true
     }
 
-    /// Writes a snapshot, offers it to the other members, and publishes its manifest.
-    package func publishSnapshot(through transport: any SnapshotTransport) async throws(HoldfastError) {
-        try await checkRoomForSnapshot()
+    fileprivate func publishSnapshot(through transport: any SnapshotTransport) async throws(HoldfastError) {
+        try await replica.checkRoomForSnapshot()
         let scratch = try stateMachine.makeScratchDirectory()
         defer { scratch.remove() }
         var manifest = try await stateMachine.writeSnapshot(to: scratch.path + "/snapshot")
@@ -89,18 +96,18 @@ extension Replica {
     /// Trims the log if a trim is due, and records a failure.
     ///
     /// A failed trim only lets the log grow, so this member remains the leader and retries after 10 s.
-    private func trimIfDue(_ log: any ReplicatedLog, _ retention: LogRetention) async throws(HoldfastError) {
+    private func trimIfDue(_ retention: LogRetention) async throws(HoldfastError) {
         let now = clock.source.elapsedMilliseconds
-        guard duties.withLock({ $0.trimming.isDue(at: now) }) else { return }
+        guard state.trimming.withLock({ $0.isDue(at: now) }) else { return }
         do throws(HoldfastError) {
-            if let through = growth.withLock({ retention.trimIndex($0) }) {
+            if let through = state.growth.withLock({ retention.trimIndex($0) }) {
                 try await log.trim(through: through)
-                growth.withLock { $0.recordTrim(through: through) }
+                state.growth.withLock { $0.recordTrim(through: through) }
             }
-            duties.withLock { $0.trimming = RetryState() }
+            state.trimming.withLock { $0 = RetryState() }
         } catch {
             guard error.isOutage else { throw error }
-            guard duties.withLock({ $0.trimming.recordFailure(error, at: now) }) else { return }
+            guard state.trimming.withLock({ $0.recordFailure(error, at: now) }) else { return }
             options.logger.warning(
                 "The log cannot be trimmed, and is growing; retrying",
                 metadata: ["holdfast.error": "\(error)"]
