@@ -18,6 +18,8 @@ import Testing
         try await controller.configure(Replicas.configuration)
         for sequence in 1...60 as ClosedRange<UInt64> {
             try await controller.append([Replicas.write(sequence, 300)], to: ["eu", "ap"])
+            // A sync after only a few writes merges no blocks, which leaves that to the compaction.
+            if sequence.isMultiple(of: 5) { _ = try await controller.replica.stateMachine.sync() }
         }
         try await controller.acknowledge("eu", through: 20)
         try await controller.demoteAndPromote("us")
@@ -67,6 +69,26 @@ import Testing
         #expect(try await other.installSnapshot(from: snapshot, manifest))
         #expect(try await other.digest().digest == digest)
         await other.close()
+    }
+
+    @Test("the writes of a slow writer are merged in a snapshot, and at a sync if several are new", arguments: [1, 20])
+    func slowWriter(writesPerSync: UInt64) async throws {
+        let plugs = try await Plugs(count: 1) { $0.maintenanceMilliseconds = 600_000 }
+        for number in 1...100 as ClosedRange<UInt64> {
+            try await plugs.append(number...number)
+            if number.isMultiple(of: writesPerSync) { try plugs[0].sync() }
+        }
+        let (live, snapshot) = (plugs[0].replica.stateMachine, plugs.directory.appending("snapshot"))
+        let manifest = try await live.writeSnapshot(to: snapshot)
+        let other = try await FailoverStateMachine.open(at: plugs.directory.appending("other"), cluster: [7])
+        #expect(try await other.installSnapshot(from: snapshot, manifest))
+        #expect(try await other.digest().digest == live.digest().digest)
+        let queue = try #require(try await other.statistics().first { $0.region == "eu" })
+        #expect(queue.entries == 100 && queue.storedBytes < queue.rawBytes / 2)
+        let liveBytes = try #require(try await live.statistics().first { $0.region == "eu" }).storedBytes
+        #expect((liveBytes < queue.rawBytes) == (writesPerSync > 1))
+        await other.close()
+        await plugs.end()
     }
 
     @Test("a replica does not take a restored or loaded store for the state of its log", arguments: [false, true])

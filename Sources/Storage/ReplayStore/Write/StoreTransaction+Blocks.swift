@@ -200,10 +200,8 @@ extension SmallBlocks.Entries {
 
 extension StoreTransaction {
     /// Registers the block that was just appended to the queue as a candidate for merging, if it is small.
-    ///
-    /// A replica does not merge blocks, because they are already stored in its replicated log.
     func addMergeCandidate(_ header: BlockHeader, _ entries: consuming SmallBlocks.Entries, in queue: QueueState) {
-        guard SmallBlocks.isSmall(header), !core.isReplicated else { return }
+        guard SmallBlocks.isSmall(header) else { return }
         queue.smallBlocks.add(header, entries, chainAfter: queue.row.chain)
     }
 

@@ -18,8 +18,10 @@ package struct Rewriting: Sendable {
     }
 
     package var purpose = Purpose.same
-    /// Whether this is a compaction, which merges small neighbouring blocks and replaces the dictionaries.
+    /// Whether to merge small neighbouring blocks, as a compaction does.
     package var mergesBlocks = false
+    /// Whether to keep the dictionaries although blocks are merged; a compaction replaces them.
+    var keepsDictionaries = false
     /// The zstd level for every block; nil copies blocks that are not merged without compressing them again.
     package var level: Int?
     /// Whether to train a dictionary on the queued entries, and compress every block with it.
@@ -84,7 +86,8 @@ struct StoreRewrite {
         var dictionaries = try view.dictionaries()
         // A dictionary contains fragments of the entries it was trained on. Those entries may have left the queue
         // since, and their bytes must not survive a compaction, so the dictionary is replaced.
-        let replaces = rewriting.trainsDictionary || rewriting.mergesBlocks && !dictionaries.isEmpty
+        let isCompaction = rewriting.mergesBlocks && !rewriting.keepsDictionaries
+        let replaces = rewriting.trainsDictionary || isCompaction && !dictionaries.isEmpty
         let encoder = replaces ? FrameCodec() : codec
         if replaces { dictionaries = [:] }
         if replaces, let trained = try DictionaryTraining.train(view, codec) {

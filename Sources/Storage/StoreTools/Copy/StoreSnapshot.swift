@@ -1,6 +1,7 @@
 private import Glibc
 package import HoldfastBytes
 internal import HoldfastPlatform
+private import ReplayFormat
 package import ReplayStore
 
 /// File operations for the snapshots that one replica sends to another.
@@ -64,7 +65,11 @@ extension ReplayStore {
         let codec = codec
         try await read { (view) throws(HoldfastError) in
             let builder = try StoreBuilder(directory, file: DataFile.name)
-            var rewrite = StoreRewrite(rewriting: Rewriting(purpose), codec: codec)
+            var rewriting = Rewriting(purpose)
+            // A replica checkpoints so often that a slow writer leaves it with many small blocks.
+            rewriting.mergesBlocks = view.superblock.mode != .local
+            rewriting.keepsDictionaries = true
+            var rewrite = StoreRewrite(rewriting: rewriting, codec: codec)
             let superblock = try rewrite.copy(view, to: builder)
             try StoreCompact.verifyCopy(
                 at: directory,
