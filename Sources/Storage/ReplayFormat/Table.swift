@@ -30,6 +30,14 @@ package enum Table: Sendable, Hashable {
         }
     }
 
+    /// The number of the queue to which the table belongs; nil for a table that all queues share.
+    package var queue: UInt32? {
+        switch self {
+        case .queue(let number), .seen(let number), .dead(let number): number
+        default: nil
+        }
+    }
+
     // The names of the first 64 tables of each kind are cached: every change needs its table's name, and building the
     // string can take longer than the change itself.
     private static let queueNames = (0..<64 as Range<UInt32>).map { "queue/\($0)" }

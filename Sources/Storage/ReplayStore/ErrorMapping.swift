@@ -120,8 +120,8 @@ extension HoldfastError {
         } else if error.isDatabasesFull {
             self.init(
                 code: .full,
-                message: "The store has no LMDB table left, because too many regions were added and removed. Close "
-                    + "it, and run 'holdfast compact'."
+                message: "The store has no LMDB table left, because too many regions were added and removed since it "
+                    + "was opened. Restart the process, which frees the tables of the removed regions."
             )
             limit = .tables
         } else if error.isPanic {

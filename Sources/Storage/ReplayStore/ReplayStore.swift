@@ -287,6 +287,11 @@ package final class ReplayStore: Sendable {
     /// The error of the last append if it failed for lack of disk space; otherwise nil.
     package var spaceRefusal: HoldfastError? { groupCommit.spaceRefusal.withLock { $0 } }
 
+    /// Whether the tables of removed regions have used up most of LMDB's handles; reopening the store frees them.
+    package var isShortOfTables: Bool {
+        catalog.withLock { $0.databases.count + $0.currentMemtables.0.tables.count } >= StoreLimits.databasesMax * 3 / 4
+    }
+
     /// Throws if a change would be refused: after a close or a failure, and in a forked child.
     package func checkUsable() throws(HoldfastError) {
         try checkProcess()

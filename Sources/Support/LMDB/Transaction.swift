@@ -235,6 +235,12 @@ package struct Database: Sendable, Hashable {
         try check("mdb_drop", unsafe mdb_drop(pointer, database.handle, 0))
     }
 
+    /// Deletes a database, and closes its handle, even if the transaction is then aborted.
+    package mutating func delete(_ database: Database) throws(LMDBError) {
+        try removeAll(in: database)
+        try check("mdb_drop", unsafe mdb_drop(pointer, database.handle, 1))
+    }
+
     /// Whether the overflow header of each large value has the correct page count.
     ///
     /// - Throws: `MDB_CORRUPTED` if a value refers to pages of other data; ``removeAll(in:)`` then throws it too.

@@ -32,9 +32,11 @@ struct Checkpoint: ~Copyable {
     /// Writes `memtable` to the data file, and returns the open databases.
     ///
     /// `last` is the LMDB transaction number of the previous checkpoint. If the new transaction does not follow it
-    /// directly, another process has written to the file.
+    /// directly, another process has written to the file. The tables in `removed` are deleted instead of written;
+    /// nobody may use a handle for them.
     static func write(
         _ memtable: Memtable,
+        deleting removed: Set<Table> = [],
         after last: UInt64,
         databases: [Table: Database],
         environment: Environment
@@ -47,7 +49,11 @@ struct Checkpoint: ~Copyable {
                 throw .aborted(error)
             }
             guard checkpoint.lmdb.number == last + 1 else { throw .foreignWriter }
-            do throws(LMDBError) { try checkpoint.write(memtable) } catch { throw .aborted(HoldfastError(error)) }
+            do throws(LMDBError) {
+                try checkpoint.write(memtable, deleting: removed)
+            } catch {
+                throw .aborted(HoldfastError(error))
+            }
             do throws(LMDBError) { return try checkpoint.commit() } catch { throw .commit(error) }
         }
     }
@@ -64,8 +70,13 @@ struct Checkpoint: ~Copyable {
     }
 
     /// Applies the memtable's changes to the LMDB transaction, table by table.
-    private mutating func write(_ memtable: Memtable) throws(LMDBError) {
-        for (table, changes) in memtable.tables.sorted(by: { $0.table.name < $1.table.name }) {
+    private mutating func write(_ memtable: Memtable, deleting removed: Set<Table>) throws(LMDBError) {
+        // Delete first, which frees handles for the tables that are created.
+        for name in removed.map(\.name).sorted() {
+            if let database = try lmdb.database(name, create: false) { try lmdb.delete(database) }
+        }
+        for (table, changes) in memtable.tables.sorted(by: { $0.table.name < $1.table.name })
+        where !removed.contains(table) {
             try write(changes, table)
         }
     }

@@ -201,10 +201,12 @@ extension StoreCore {
         do throws(Checkpoint.Failure) {
             let databases = try Checkpoint.write(
                 memtable,
+                deleting: removedTables,
                 after: last,
                 databases: checkpointedRows.databases,
                 environment: environment
             )
+            removedTables = []
             do throws(LMDBError) { try checkpointedRows.renew(databases) } catch { throw .commit(error) }
         } catch {
             let failure = persistFailure(for: error, after: last)

@@ -19,6 +19,10 @@ package final class StoreCore {
     package let codec: FrameCodec
     var superblock: Superblock
     let checkpointedRows: TransactionRows
+    /// The empty tables of queues that were removed before the store was opened.
+    ///
+    /// No reader gets a handle for them, so that the next synchronous checkpoint can delete them.
+    var removedTables: Set<Table> = []
     /// All changes since the last checkpoint.
     private(set) var memtable = Memtable()
     var backgroundCheckpoint: BackgroundCheckpoint?
@@ -254,6 +258,14 @@ package final class StoreCore {
         try view.verifyRowsAreNewest()
         try loadCachedRows(from: view)
         lastTransaction = max(checkpointedRows.number, superblock.journal?.transaction ?? 0, memtable.transaction ?? 0)
+        let owned = Set(queues.values.map(\.row.number))
+        for table in view.tables {
+            guard let queue = table.queue, queue < superblock.nextQueue, !owned.contains(queue) else { continue }
+            if try view.count(table) == 0 { removedTables.insert(table) }
+        }
+        guard !removedTables.isEmpty else { return }
+        let used = databases.filter { !removedTables.contains($0.key) }
+        try engine { () throws(LMDBError) in try checkpointedRows.renew(used) }
     }
 
     /// Switches to the file that has replaced the data file; it has the same rows, so all cached ones stay valid.
@@ -272,7 +284,7 @@ package final class StoreCore {
                 _ = DispatchSemaphore(value: 0).wait(timeout: .now() + .milliseconds(10))
             }
         }
-        let databases = try openDatabases().databases
+        let databases = try openDatabases().databases.filter { !removedTables.contains($0.key) }
         checkpointedRows.restart(with: try ReplayStore.beginRead(environment), databases: databases)
         publish()
     }

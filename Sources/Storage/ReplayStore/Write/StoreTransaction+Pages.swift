@@ -35,7 +35,8 @@ extension StoreTransaction {
 
     /// Removes every pair of a table, in time that grows with its pages.
     ///
-    /// The table itself stays: if it were deleted, LMDB would close the handle that readers may be using.
+    /// The table itself stays until the store is opened again: if it were deleted, LMDB would close the handle that
+    /// readers may be using.
     mutating func clearTable(_ table: Table) throws(HoldfastError) {
         guard core.rows.has(table) else { return }
         let hasLargeValues: Bool
