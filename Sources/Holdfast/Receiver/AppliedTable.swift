@@ -1,3 +1,4 @@
+private import HoldfastBytes
 internal import RegionFailover
 public import ReplayFormat
 internal import ReplayStore
@@ -54,7 +55,8 @@ public enum AppliedTable {
         effect: (_ new: [OutstandingWrite]) throws -> Value
     ) throws -> Value {
         _ = try query(lockStatement)
-        let step = try BatchPlan(writes, epoch, rows: query(selectStatement(writes.map(\.origin))))
+        let near = try nearbyStatement(writes).flatMap { try BatchPlan(writes, epoch, nearbyRows: query($0)) }
+        let step = try near ?? BatchPlan(writes, epoch, rows: query(selectStatement(writes.map(\.origin))))
         let claimed = try RequestTable.claimStatements(step.new.map(\.clock)).flatMap(query)
         let value = try effect(RequestTable.deduplicated(step.new, claimed: claimed))
         for statement in step.statements { _ = try query(statement) }
@@ -70,7 +72,14 @@ public enum AppliedTable {
         effect: (_ new: [OutstandingWrite]) async throws -> Value
     ) async throws -> Value {
         _ = try await query(lockStatement)
-        let step = try BatchPlan(writes, epoch, rows: await query(selectStatement(writes.map(\.origin))))
+        let step: BatchPlan
+        if let nearby = nearbyStatement(writes),
+            let near = try BatchPlan(writes, epoch, nearbyRows: await query(nearby))
+        {
+            step = near
+        } else {
+            step = try BatchPlan(writes, epoch, rows: await query(selectStatement(writes.map(\.origin))))
+        }
         var claimed: [String] = []
         for claim in RequestTable.claimStatements(step.new.map(\.clock)) { claimed += try await query(claim) }
         let value = try await effect(RequestTable.deduplicated(step.new, claimed: claimed))
@@ -94,13 +103,43 @@ public enum AppliedTable {
         """
     }
 
+    private static let selectRows =
+        "SELECT origin || ' ' || kind || ' ' || incarnation || ' ' || first || ' ' || last FROM holdfast_applied"
+
+    /// The statement that reads the highest epoch, and all rows of the origins.
     static func selectStatement(_ origins: [RegionID]) -> String {
         // Region names contain no characters that need escaping in SQL.
         let origins = Set(origins).sorted().map { ", '\($0)'" }.joined()
-        return """
-            SELECT origin || ' ' || kind || ' ' || incarnation || ' ' || first || ' ' || last FROM holdfast_applied
-            WHERE origin IN (''\(origins))
-            """
+        return "\(selectRows) WHERE origin IN (''\(origins))"
+    }
+
+    /// The statement that reads the highest epoch, the origins' floors, and the ranges that can contain or touch the
+    /// writes' sequences.
+    ///
+    /// It is nil if the statement would have too many parts for SQLite, or for sequences that are stored as negative
+    /// numbers, and thus out of order.
+    private static func nearbyStatement(_ writes: [OutstandingWrite]) -> String? {
+        struct Series: Hashable {
+            let origin: RegionID
+            let incarnation: UInt64
+        }
+        var sequences: [Series: ClosedRange<UInt64>] = [:]
+        for write in writes.map(\.identity) {
+            let key = Series(origin: write.origin, incarnation: write.incarnation)
+            let known = sequences[key] ?? write.sequence...write.sequence
+            sequences[key] = min(known.lowerBound, write.sequence)...max(known.upperBound, write.sequence)
+        }
+        guard sequences.count <= 100, sequences.values.allSatisfy({ $0.upperBound < Int64.max }) else { return nil }
+        let ranges = sequences.map { series, range in
+            let key =
+                "origin = '\(series.origin)' AND kind = 0 AND incarnation = \(Int64(bitPattern: series.incarnation))"
+            let below =
+                "SELECT max(first) FROM holdfast_applied WHERE \(key) AND first BETWEEN 0 AND \(range.lowerBound)"
+            return "\(selectRows) WHERE \(key) AND first BETWEEN coalesce((\(below)), 0) AND \(range.upperBound + 1)"
+        }
+        return ([selectStatement(writes.map(\.origin)) + " AND kind > 0"] + ranges.sorted()).joined(
+            separator: " UNION ALL "
+        )
     }
 
     /// Parses a result row of ``selectStatement(_:)``, which is either a row of applied identities or the highest
@@ -124,7 +163,27 @@ public enum AppliedTable {
         /// The SQL statements that record the new writes as applied, and store the sender's epoch if it is higher.
         var statements: [String]
 
-        init(_ writes: [OutstandingWrite], _ epoch: UInt64?, rows: [String]) throws(HoldfastError) {
+        /// Whether the batch may exceed the limits on an origin's ranges, which only all of its rows can show.
+        private var needsAllRows: Bool
+
+        /// One of this many new ranges makes a batch check the limit on ranges.
+        private static let rangesPerCheck = UInt64(StoreLimits.seenRangesMax / 64)
+
+        /// Plans a batch from the result of ``AppliedTable/nearbyStatement(_:)``; nil if it needs all rows.
+        init?(_ writes: [OutstandingWrite], _ epoch: UInt64?, nearbyRows: [String]) throws(HoldfastError) {
+            // Forgetting the lowest of only some ranges would raise the floor above the others.
+            var limits = AppliedSet.Limits()
+            (limits.ranges, limits.incarnations) = (.max, .max)
+            try self.init(writes, epoch, rows: nearbyRows, limits: limits)
+            if needsAllRows { return nil }
+        }
+
+        init(
+            _ writes: [OutstandingWrite],
+            _ epoch: UInt64?,
+            rows: [String],
+            limits: AppliedSet.Limits = AppliedSet.Limits()
+        ) throws(HoldfastError) {
             var highest = FencingEpoch()
             var known: [AppliedRow] = []
             for row in rows {
@@ -134,9 +193,13 @@ public enum AppliedTable {
             }
             var stored: [String] = []
             if let epoch, try highest.admit(epoch) { stored.append(AppliedTable.epochRow(epoch)) }
-            var applied = try AppliedSet(known, of: writes.map(\.origin))
+            var applied = try AppliedSet(known, of: writes.map(\.origin), limits: limits)
             new = try applied.insert(writes.map(\.identity)).map { writes[$0] }
             let changes = applied.takeChanges()
+            let ranges = Set(known.map(\.key).filter { $0.kind == .range })
+            needsAllRows = changes.stored.map(\.key).filter { !ranges.contains($0) }.contains { new in
+                Self.isSampled(new) || !ranges.contains { $0.origin == new.origin && $0.incarnation == new.incarnation }
+            }
             stored += changes.stored.map { "(\(Self.columns($0.key)), \(Int64(bitPattern: $0.last)))" }
             let deletions = valueLists(changes.removed.map { "(\(Self.columns($0)))" }).map { keys in
                 """
@@ -145,6 +208,12 @@ public enum AppliedTable {
                 """
             }
             statements = deletions + valueLists(stored).map { AppliedTable.upsertStatement($0) }
+        }
+
+        /// Chooses by a hash, because the gaps between sequences can be regular.
+        private static func isSampled(_ key: AppliedRow.Key) -> Bool {
+            let bytes = [UInt8](bigEndian: key.first)
+            return XXH3.hash64(bytes.span).isMultiple(of: rangesPerCheck)
         }
 
         /// The SQL values of a key; the numbers are stored as signed bit patterns.

@@ -66,6 +66,45 @@ import Testing
         }
     }
 
+    @Test("a batch reads only the rows near its writes, however many gaps its origin has") func gaps() throws {
+        let directory = try TemporaryDirectory()
+        let connection = try DatabaseConnection(directory.appending("database"))
+        for statement in AppliedTable.schema { try connection.run(statement) }
+        var rowsRead = 0
+        func query(_ statement: String) throws -> [String] {
+            let rows = try connection.run(statement)
+            rowsRead += rows.count
+            return rows
+        }
+        func apply(_ sequences: some Sequence<UInt64>, incarnation: UInt64 = 1) throws -> [UInt64] {
+            let writes = sequences.map {
+                OutstandingWrite(origin: "us", incarnation: incarnation, sequence: $0, key: "k", value: "v")
+            }
+            return try AppliedTable.apply(writes, query: query) { $0.map(\.sequence) }
+        }
+        func ranges() throws -> Int? {
+            try connection.run("SELECT count(*) || '' FROM holdfast_applied WHERE kind = 0").first.flatMap { Int($0) }
+        }
+        _ = try apply((1...1000).map { 10 * $0 })
+        rowsRead = 0
+        #expect(try apply([20_000]) == [20_000])
+        #expect(try apply(4999...5011) == Array(4999...5011).filter { $0 % 10 != 0 })
+        #expect(try apply(5005...5019) == Array(5012...5019))
+        #expect(try apply([5020, 10]).isEmpty == true)
+        #expect(try ranges() == 999)
+        // The last batch spans half of the ranges.
+        #expect(rowsRead < 520)
+
+        // The limits still hold, although most batches do not count the rows.
+        _ = try apply((1...UInt64(StoreLimits.seenRangesMax)).map { 30_000 + 2 * $0 })
+        #expect(try ranges() == StoreLimits.seenRangesMax)
+        let error = #expect(throws: HoldfastError.self) { try apply([11]) }
+        #expect(error?.code == .identityBelowFloor)
+        try connection.run("DELETE FROM holdfast_applied WHERE kind = 0 AND first > 30100")
+        for incarnation in 2...17 as ClosedRange<UInt64> { _ = try apply([1], incarnation: incarnation) }
+        #expect(try ranges() == StoreLimits.seenIncarnationsMax)
+    }
+
     @Test("a database refuses a sender with an older epoch, and changes nothing") func epochs() throws {
         let directory = try TemporaryDirectory()
         let connection = try DatabaseConnection(directory.appending("database"))
