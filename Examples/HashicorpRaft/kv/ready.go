@@ -54,7 +54,8 @@ func (s *Store) requireQueues() error {
 		isFormed = len(s.fsm.regions()) > 0
 	default:
 		// A cluster that has keys is adopting Holdfast. It keeps serving, and StartReplication queues those keys.
-		isFormed = len(s.fsm.regions()) > 0 || s.fsm.hasKeys()
+		// A follower may only be lagging, so it leaves the check to the leader, to which it forwards each entry.
+		isFormed = len(s.fsm.regions()) > 0 || s.fsm.hasKeys() || s.followsAnother()
 	}
 	if !isFormed {
 		return errUnformed

@@ -2,6 +2,7 @@ package longruns
 
 import (
 	"net/http"
+	"strings"
 	"testing"
 )
 
@@ -35,5 +36,17 @@ func TestARollingDeployAdoptsHoldfastAndSendsTheOldKeys(t *testing.T) {
 	m.Start()
 	if c.Verify(w.Advance(burst).Stop())["k999"] == "" {
 		t.Error("the keys from before the adoption are gone")
+	}
+}
+
+func TestAFollowerTakesWritesAsSoonAsTheReplicationHasStarted(t *testing.T) {
+	c := start(t, testMembers)
+	// The followers learn only with the leader's next message that the queues exist.
+	for _, m := range c.Others(c.Leader()) {
+		err := m.Do("PUT", "/keys/key", "value", nil)
+		// An election may fail the write for another reason.
+		if err != nil && strings.Contains(err.Error(), m.Name+": this member has no queues") {
+			t.Error(err)
+		}
 	}
 }
