@@ -32,7 +32,9 @@ import Testing
         let new = try await controller.demoteAndPromote(old).promoted
         #expect(
             log.all.map(\.message).filter { $0.contains(" is now the primary") } == [
-                "Region '\(new)' is now the primary, replacing '\(old)': epoch 2; missing writes: 1 queued, 0 dead letters; decided by a call"
+                "Region '\(new)' is now the primary, replacing '\(old)': epoch 2; missing writes: 1 queued, 0 dead letters; "
+                    + "decided by a call. If '\(old)' has an outbox, that may hold more writes; its last known size is "
+                    + "in that region's metric holdfast_queue_entries"
             ]
         )
         await controller.close()
