@@ -43,7 +43,7 @@ struct ReplicaCondition: Sendable {
 
 extension Replica {
     /// How often the condition is assessed, which also keeps the steady clocks running.
-    static let assessmentMilliseconds: Int64 = 500
+    private static let assessmentMilliseconds: Int64 = 500
     /// A member gives way to another slow one only if its own work is this old, and three times as old as the other's.
     ///
     /// The ages of equally slow members differ a lot, because some work waits for several operations in a row.
@@ -96,10 +96,11 @@ extension Replica {
 
     /// Keeps the result of ``fault`` for the checks below, until the task is cancelled.
     func assessCondition() async {
-        while (try? await clock.source.sleep(milliseconds: Self.assessmentMilliseconds)) != nil {
+        while (try? await clock.source.coarse.sleep(milliseconds: Self.assessmentMilliseconds)) != nil {
             let fault = fault
             let before = condition.withLock { exchange(&$0.fault, with: fault) }
             guard let fault else { continue }
+            faults.wakeAll()
             if fault.isOfDisk { applied.interrupt() }
             // A member that is catching up after its start is expected to be behind.
             guard before == nil, fault.isOfDisk || isUpToDate else { continue }

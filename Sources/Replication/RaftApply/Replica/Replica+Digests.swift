@@ -63,7 +63,7 @@ extension Replica {
                 // The comparison stays due, so the next round tries again.
                 options.logger.debug("Could not request a digest", metadata: ["holdfast.error": "\(error)"])
             }
-        } while (try? await clock.source.sleep(milliseconds: options.maintenanceMilliseconds)) != nil
+        } while (try? await clock.source.coarse.sleep(milliseconds: options.maintenanceMilliseconds)) != nil
     }
 
     /// Whether the cluster may have more than the `count` members whose reports have arrived within `milliseconds`.

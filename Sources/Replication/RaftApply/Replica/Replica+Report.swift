@@ -15,7 +15,7 @@ extension Replica {
         var firstReportAt: Int64?
         while true {
             let overdue = options.maintenanceMilliseconds + options.maintenanceMilliseconds / 2
-            await rounds.ended.wait(for: nil, after: version, atMost: overdue, by: clock.source)
+            await rounds.ended.wait(for: nil, after: version, atMost: overdue, by: clock.source.coarse)
             guard !Task.isCancelled else { return nil }
             version = rounds.ended.version(of: nil)
             let stored = rounds.last.withLock { $0 }

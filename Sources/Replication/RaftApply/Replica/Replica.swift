@@ -86,6 +86,8 @@ public final class Replica: Sendable {
     let progress = Lock(ReplicaProgress())
     let duties = Lock(LeaderDuties())
     let condition: Lock<ReplicaCondition>
+    /// Signalled whenever an assessment of `condition` finds a fault.
+    let faults = QueueSignal()
     let admission = Lock(SpaceAdmission())
     /// When this member last heard from each region, on its steady clock.
     let lastHeartbeats = Lock<[RegionID: Int64]>([:])

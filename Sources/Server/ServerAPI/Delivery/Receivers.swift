@@ -44,12 +44,25 @@ package struct Receiver: Sendable, Equatable {
 /// The receivers of all regions, which can change while the node runs.
 package final class Receivers: Sendable {
     private let all: Lock<[RegionID: Receiver]>
+    private let changes = QueueSignal()
 
     package init(_ all: [RegionID: Receiver]) { self.all = Lock(all) }
 
     package var current: [RegionID: Receiver] {
         get { all.withLock { $0 } }
-        set { all.withLock { $0 = newValue } }
+        set {
+            all.withLock { $0 = newValue }
+            changes.wakeAll()
+        }
+    }
+
+    /// Returns once the region's receiver differs from `known`, or the task is cancelled.
+    func waitForChange(of region: RegionID, from known: Receiver) async {
+        while !Task.isCancelled {
+            let version = changes.version(of: nil)
+            guard current[region] == known else { return }
+            await changes.wait(for: nil, after: version)
+        }
     }
 
     /// A digest of each region's URL, by which the replicas compare them.

@@ -10,8 +10,6 @@ package struct RegionReplays: Sendable {
     private let shutdown: Shutdown
     private let readmits: Bool
 
-    private static let pollInterval = Duration.milliseconds(200)
-
     /// Creates the replays of one node; `member` is the node's name, which receivers get in `Holdfast-Member`.
     ///
     /// With `readmits`, the demoted regions of a write-ahead deployment are readmitted once they have caught up.
@@ -71,9 +69,7 @@ package struct RegionReplays: Sendable {
             guard let receiver = deliveries.receivers.current[region], target.regions.contains(region) else { continue }
             try await withThrowingTaskGroup { group in
                 group.addTask { try await send(to: region, receiver) }
-                group.addTask {
-                    while deliveries.receivers.current[region] == receiver, await Self.sleepUntilNextPoll() {}
-                }
+                group.addTask { await deliveries.receivers.waitForChange(of: region, from: receiver) }
                 defer { group.cancelAll() }
                 try await group.next()
             }
@@ -99,5 +95,7 @@ package struct RegionReplays: Sendable {
     }
 
     /// Sleeps until the next poll; returns false if the task is cancelled.
-    private static func sleepUntilNextPoll() async -> Bool { (try? await Task.sleep(for: pollInterval)) != nil }
+    private static func sleepUntilNextPoll() async -> Bool {
+        (try? await CoarseTime().sleep(milliseconds: CoarseTime.tickMilliseconds)) != nil
+    }
 }
