@@ -34,6 +34,8 @@ int main(int argument_count, char **arguments) {
         snprintf(path, sizeof path, "plug-%d", i);
         start(&members[i], path, "");
         deploy(&members[i]);
+        // With the default timeout, the leader reports the silence of the regions to the log every two seconds.
+        OK(holdfast_call(members[i].plug, TEXT(configure {"suspectAfterMs":15000}), NULL));
         // A store begins to watch its files after a few syncs.
         for (int round = 0; round < 8; round++) commit(&members[i], (holdfast_write){.key = "k", .key_size = 1}, eu, 1);
     }

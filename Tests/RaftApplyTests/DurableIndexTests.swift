@@ -1,4 +1,5 @@
 import Holdfast
+import HoldfastPlatform
 import HoldfastTesting
 import TestSupport
 import Testing
@@ -36,6 +37,33 @@ import Testing
         }
         #expect(try await plug.replica.stateMachine.digest().digest == digest)
         #expect(try await indexAfterRestart(plug) == 8)
+    }
+
+    @Test("the commands of an idle cluster wait for the sync after the next change") func idle() async throws {
+        let plugs = try await Plugs(count: 1)
+        let (plug, controller) = (plugs[0], ReplicatedController(plugs[0]))
+        func changeAndAwaitSync(_ number: UInt64) async throws {
+            try await plugs.append(number...number)
+            let index = plug.replica.stateMachine.applied.index
+            try await until { plug.durableIndex >= index }
+        }
+        func awaitRounds() async throws {
+            for _ in 0..<5 {
+                let reported = plug.replica.condition.withLock { $0.reportedAt }
+                try await until { plug.replica.condition.withLock { $0.reportedAt } != reported }
+            }
+        }
+        try await changeAndAwaitSync(1)
+        // Of two attempts, at most one meets the sync of each minute.
+        var unsynced = 0
+        for _ in 0..<2 {
+            try await controller.checkDigest()
+            try await awaitRounds()
+            if plug.durableIndex < plug.replica.stateMachine.applied.index { unsynced += 1 }
+        }
+        #expect(unsynced > 0)
+        try await changeAndAwaitSync(2)
+        await plugs.end()
     }
 
     @Test("a restore covers the snapshot's entries even if it has no new command, and a rollback covers none")

@@ -66,6 +66,8 @@ struct UnsyncedCalls {
     }
 
     /// Records commands before they are applied, with at most one write, whose failure is ignored.
+    ///
+    /// The commands of an idle cluster queue nothing, so they are written only together with the next other command.
     mutating func record(_ commands: [LogEntry]) {
         let durableIndex = durableIndex
         if written?.durableIndex != durableIndex {
@@ -75,6 +77,13 @@ struct UnsyncedCalls {
         for entry in commands where entry.index > calls.last?.index ?? durableIndex && calls.count < Self.callsMax {
             calls.append(Call(index: entry.index, checksum: CommandEnvelope.checksum(of: entry.command)))
         }
+        guard commands.contains(where: { !ReplicaState.idleKinds.contains(CommandEnvelope.kind(of: $0.command)) })
+        else { return }
+        write(after: durableIndex)
+    }
+
+    /// Writes the calls that the file lacks.
+    private mutating func write(after durableIndex: UInt64) {
         let start = written?.count ?? 0
         guard start < calls.count else { return }
         var bytes = written == nil ? [UInt8](bigEndian: durableIndex) : []
@@ -100,7 +109,9 @@ struct UnsyncedCalls {
         store = (name, state)
         calls = Array(awaited)
         written = nil
-        record([])
+        let durableIndex = durableIndex
+        calls.removeAll { $0.index <= durableIndex }
+        write(after: durableIndex)
     }
 
     /// Deletes the file if all calls are durable, so that it cannot outlive a restore of the other files from a backup.

@@ -25,7 +25,14 @@ extension Replica {
     private struct Rounds {
         var number = 0
         let fullDisk = LogThrottle()
+        /// The store that was synced last, its last change at that moment, and the time on the steady clock.
+        var synced: (store: String, changeIndex: UInt64, at: Int64)?
     }
+
+    /// How often a plug syncs while it applies only the commands of an idle cluster, which its engine's log has too.
+    ///
+    /// Other replicas sync in each round, because their synced indexes show which of them lags behind the log.
+    private static let idleSyncMilliseconds: Int64 = 60_000
 
     /// Syncs and measures the store, and frees space, until the task is cancelled.
     func runStoreMaintenance(_ status: StoreRounds) async -> HoldfastError? {
@@ -41,7 +48,7 @@ extension Replica {
                 guard error.isOutage || isReplaced else { return stateMachine.stop(error) }
             }
             // The sleep throws only if the task is cancelled, which also ends the loop.
-            try? await clock.source.sleep(milliseconds: options.maintenanceMilliseconds)
+            try? await clock.source.coarse.sleep(milliseconds: options.maintenanceMilliseconds)
         }
         return nil
     }
@@ -49,7 +56,7 @@ extension Replica {
     private func runMaintenanceRound(_ rounds: inout Rounds, _ status: StoreRounds) async throws(HoldfastError) {
         let stored = try await stateMachine.store.disk.timing { () async throws(HoldfastError) in
             let digests = try await stateMachine.storedDigests()
-            let synced = try await sync(rounds.fullDisk) ?? status.last.withLock { $0.synced }
+            let synced = try await syncIfDue(&rounds) ?? status.last.withLock { $0.synced }
             // After a kill, one unsynced call on record suffices to notice a host that skips them all. Only the apply
             // loop records calls, so the first one after a sync must not wait for others.
             if case .callbacks(let engine) = source { engine.applyQueue.expediteNext() }
@@ -63,15 +70,24 @@ extension Replica {
         try await follower?.discardSnapshotsIfDue(inRound: rounds.number)
     }
 
-    /// Syncs the store, and returns the index that is on disk; nil if the disk is full.
-    private func sync(_ fullDisk: LogThrottle) async throws(HoldfastError) -> UInt64? {
+    /// Syncs the store, and returns the index that is on disk; nil if no sync is due, or the disk is full.
+    private func syncIfDue(_ rounds: inout Rounds) async throws(HoldfastError) -> UInt64? {
+        let (store, now) = (stateMachine.storeName, clock.steadyMilliseconds)
+        let changeIndex = stateMachine.holder.published.lastChangeIndex
+        if case .callbacks = source, let last = rounds.synced, (last.store, last.changeIndex) == (store, changeIndex),
+            now - last.at < Self.idleSyncMilliseconds
+        {
+            return nil
+        }
         do throws(HoldfastError) {
-            return try await stateMachine.sync()
+            let index = try await stateMachine.sync()
+            rounds.synced = (store, changeIndex, now)
+            return index
         } catch {
             // A full disk need not stop the replica. The log keeps the entries after the last index that was synced, so
             // their effects can stay in memory until there is space.
             guard error.isDiskFull else { throw error }
-            if fullDisk.admit() != nil {
+            if rounds.fullDisk.admit() != nil {
                 options.logger.error(
                     "The disk is full, so the store cannot be synced",
                     metadata: ["holdfast.error": "\(error)"]

@@ -109,6 +109,9 @@ public struct CommandEnvelope: Sendable, Hashable {
         bytes.count < overheadBytes ? 0 : bytes.span.bigEndian(at: 3)
     }
 
+    /// The kind of an encoded envelope, without decoding the rest.
+    static func kind(of bytes: [UInt8]) -> UInt8 { bytes.count < overheadBytes ? 0 : bytes[1] }
+
     /// Reads the checksum at the end of an encoded command, without verifying it; 0 if the bytes are too short.
     static func checksum(of bytes: [UInt8]) -> UInt64 {
         bytes.count < 8 ? 0 : bytes.span.bigEndian(at: bytes.count - 8)

@@ -21,6 +21,7 @@ final class ReplicaHolder: Sendable {
         /// The index of the last entry that stored a digest; 0 if there is none.
         var lastDigestIndex: UInt64
         var hasChangedSinceDigest: Bool
+        var lastChangeIndex: UInt64
 
         init(_ state: ReplicaState) {
             applied = state.applied
@@ -30,6 +31,7 @@ final class ReplicaHolder: Sendable {
             firstSessionIndex = state.sessions.firstIndex
             lastDigestIndex = state.digests.last ?? 0
             hasChangedSinceDigest = state.hasChangedSinceDigest
+            lastChangeIndex = state.lastChangeIndex
             unqueued = state.unqueued
             coveredIndex = max(state.applied.lastCommandIndex, state.processedIndex)
         }

@@ -17,6 +17,8 @@ struct ReplicaState: Sendable {
     var digests: [UInt64] = []
     /// Whether a command has followed the last digest, other than those that an idle cluster executes too.
     var hasChangedSinceDigest = false
+    /// The index of the last such command; until there is one, the applied index at which the state was loaded.
+    var lastChangeIndex: UInt64
     /// The stored size of all queues.
     var queueBytes: UInt64
     var capacity: QueueCapacity
@@ -27,6 +29,7 @@ struct ReplicaState: Sendable {
     /// Loads the state from the rows of a store.
     init(_ transaction: borrowing StoreTransaction) throws(HoldfastError) {
         applied = try RaftRows.Applied.read(try transaction.row(RaftRows.appliedKey, in: .raft))
+        lastChangeIndex = applied.index
         queueBytes = transaction.queueBytes
         capacity = QueueCapacity(transaction)
         unqueued = transaction.unqueued
@@ -76,7 +79,8 @@ struct ReplicaState: Sendable {
 
     // MARK: Applying
 
-    private static let idleKinds = [
+    /// The kinds of commands that an idle cluster executes too.
+    static let idleKinds = [
         CommandEnvelope.openSession, CommandEnvelope.checkDigest, FailoverCommand.observe([]).kind,
     ]
 
@@ -102,7 +106,7 @@ struct ReplicaState: Sendable {
             updateNumbering(after: envelope)
             result = AppliedEntry(index: entry.index, id: envelope.id, outcome: outcome)
         }
-        if !Self.idleKinds.contains(envelope.kind) { hasChangedSinceDigest = true }
+        if !Self.idleKinds.contains(envelope.kind) { (hasChangedSinceDigest, lastChangeIndex) = (true, entry.index) }
         applied.index = entry.index
         applied.term = entry.term
         applied.command = XXH3.hash128(entry.command.span)
