@@ -36,8 +36,10 @@ public final class LeadKeeper: Sendable {
         var writes = 0
         /// Why the last lease request failed; nil if it succeeded.
         var failure: String?
-        /// The reasons for which requests have failed since the last success, all of which were logged.
+        /// The reasons for which requests have failed recently, all of which were logged.
         var reasons: Set<String> = []
+        /// When the last request failed.
+        var failedAt: Int64 = 0
         /// The number of lease requests that have timed out since the controller last responded.
         var timeouts = 0
     }
@@ -55,6 +57,8 @@ public final class LeadKeeper: Sendable {
 
     /// Bounds the log of an outage whose errors all have different texts.
     private static let reasonsMax = 32
+    /// After this long without a failure, the same reasons are logged again.
+    private static let reasonMilliseconds: Int64 = 60_000
 
     /// The region of this process.
     public let region: RegionID
@@ -297,7 +301,7 @@ public final class LeadKeeper: Sendable {
             let response = try await requestLease(with: request)
             state.withLock { state in
                 (state.response, state.failure, state.timeouts) = (response, nil, 0)
-                state.reasons = []
+                if sent - state.failedAt >= Self.reasonMilliseconds { state.reasons = [] }
                 if waitsForBacklog, response.backlog != nil {
                     state.grant = nil
                 } else if response.validMilliseconds > 0 {
@@ -310,10 +314,10 @@ public final class LeadKeeper: Sendable {
         } catch let error as HoldfastError where error.code == .unknownRegion {
             throw error
         } catch {
-            // The numbers in a message, such as durations, differ between failures that have the same reason.
-            let reason = "\((error as? RegionUnavailable)?.status ?? 0)" + "\(error)".filter { !$0.isNumber }
+            // The durations in a message, and a gateway's request IDs, differ between failures with the same reason.
+            let reason = (error as? RegionUnavailable)?.status.map { "\($0)" } ?? "\(error)".filter { !$0.isNumber }
             let isNew = state.withLock { state in
-                state.failure = "\(error)"
+                (state.failure, state.failedAt) = ("\(error)", sent)
                 return state.reasons.count < Self.reasonsMax && state.reasons.insert(reason).inserted
             }
             guard isNew, !Task.isCancelled else { return nil }
