@@ -274,7 +274,12 @@ package struct LeadChange {
         let (isOfPrimary, advice) =
             switch progress.stage {
             case .leases: (true, "This process was stalled until after the deadline. Try again, or allow more time.")
-            case .oldPrimary: (true, "Check that its LeadKeeper is running, or use a failover.")
+            case .oldPrimary:
+                (
+                    true,
+                    "Check that its LeadKeeper is running, and that its outbox, if it has one, has no entries, dead "
+                        + "letters or mark. Or use a failover."
+                )
             case .catchingUp, .target: (false, "Check the target's replay, or allow more time.")
             }
         var error = HoldfastError(
