@@ -59,6 +59,19 @@ import Testing
         await controller.close()
     }
 
+    @Test("it does not ask for a region that its deployment lacks") func otherRegion() async throws {
+        let plugs = try await Plugs(
+            count: 1,
+            configuration: FailoverConfiguration(local: "eu", regions: ["eu", "hub"])
+        )
+        let (keeper, running) = startKeeper(of: plugs[0], in: "us")
+        try await awaitRefusal(by: keeper, containing: "the outbox of region 'eu'")
+        #expect(requests.withLock { $0.isEmpty })
+        running.cancel()
+        await plugs.end()
+        await controller.close()
+    }
+
     @Test("it confirms a switchover only once its queue is empty, and the successor waits for its backlog")
     func changeOfPrimary() async throws {
         let (old, new) = (try await Plugs(count: 1), try await Plugs(count: 1))

@@ -31,7 +31,7 @@ extension LeadKeeper {
             time: replica.clock.source,
             logger: replica.options.logger,
             waitsForBacklog: true,
-            mayAsk: replica.canCommit,
+            mayAsk: { try replica.canCommit(for: region) },
             ask: ask,
             isDrained: replica.isDrained
         )
@@ -52,7 +52,7 @@ extension Replica {
     /// Returns whether this member's entries pass through the log; false while it is starting.
     ///
     /// - Throws: The reason why they do not.
-    fileprivate func canCommit() throws -> Bool {
+    fileprivate func canCommit(for region: RegionID) throws -> Bool {
         if let failure = stateMachine.failure { throw failure }
         try checkDisk()
         // An election takes less than this, and the health's limit of ten seconds would delay each failover.
@@ -60,7 +60,16 @@ extension Replica {
         if let outage = logOutage(after: limit) { throw outage }
         guard condition.withLock({ $0.reportedAt }) != nil else { return false }
         // A member that has lost its disk and formed a cluster of its own could not ship the writes that it confirms.
-        guard stateMachine.machine != nil else { throw HoldfastError.noDeployment }
+        guard let machine = stateMachine.machine else { throw HoldfastError.noDeployment }
+        // With the options of another region's outbox, this one would write under that region's lease.
+        guard machine.configuration.regions.contains(region) else {
+            throw HoldfastError(
+                code: .invalidConfiguration,
+                message:
+                    "This plug is the outbox of region '\(machine.configuration.local)', but its keeper has the region "
+                    + "'\(region)', so it requests no lease. Correct the keeper's region, and restart the member."
+            )
+        }
         return true
     }
 
