@@ -22,7 +22,7 @@ extension ControlTarget {
         try checkIsController()
         let region = request.region
         guard try localMachine().configuration.regions.contains(region) else { throw .unknownRegion(region) }
-        leases.recordRequest(of: region)
+        leases.recordRequest(of: region, try localMachine())
         // Ignore errors from storing the heartbeat and from advancing a pending change, for example on a full disk. The
         // response is correct without them, and the next request retries them.
         _ = try? await perform(.heartbeat(region), adding: [])

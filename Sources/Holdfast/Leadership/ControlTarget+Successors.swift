@@ -45,15 +45,25 @@ extension ControlTarget {
     /// So the failover is aborted, or replaced by one that names its successor and waits for the leases again.
     package func avoidingSkippedSuccessor(_ step: FailoverCommand) async throws(HoldfastError) -> FailoverCommand {
         let skipped = regionsWithoutLeaseRequests
-        guard !skipped.isEmpty, machine?.leases.closing?.kind == .automaticFailover else { return step }
+        guard let machine, let pending = machine.leases.closing, leases.isFailoverAutomatic(machine) else {
+            return step
+        }
+        if let successor = pending.successor, step == .closing(.finish(pending.number)) {
+            // The state machine takes this failover for an operator's, so it checks neither condition.
+            let isDue =
+                (try? machine.status(of: machine.actingPrimary).state) == .suspect && !skipped.contains(successor)
+            return isDue ? step : .closing(.withdraw(pending.number))
+        }
+        guard !skipped.isEmpty else { return step }
         let plan = try await failoverPlan()
         // A failover that names its successor is not tied to the pending one, which the primary's return may have ended.
-        guard plan.successor.map(skipped.contains) == true,
-            let closing = try await linearizableMachine().leases.closing, step == .closing(.finish(closing.number))
-        else { return step }
+        guard plan.successor.map(skipped.contains) == true else { return step }
+        let current = try await linearizableMachine()
+        guard let closing = current.leases.closing, step == .closing(.finish(closing.number)) else { return step }
         guard let successor = plan.successors(skipping: skipped).first else {
             return .closing(.withdraw(closing.number))
         }
+        leases.recordReplacement(in: current)
         return .closing(.failover(of: plan.actingPrimary, .failover(to: successor, force: false), ifEpoch: plan.epoch))
     }
 }

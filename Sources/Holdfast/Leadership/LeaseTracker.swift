@@ -13,8 +13,12 @@ package final class LeaseTracker: Sendable {
         var seen: (epoch: UInt64, number: UInt64, at: Int64)?
         /// The last lease request of each process of the acting primary and when it arrived, by process ID.
         var holders: [UInt64: (request: LeaseRequest, at: Int64)] = [:]
-        /// When each region last requested a lease from this process.
+        /// When each region last requested a lease from this process, if it has ever done so as a secondary.
         var requestedAt: [RegionID: Int64] = [:]
+        /// When each region was last seen to be the acting primary.
+        var primaryAt: [RegionID: Int64] = [:]
+        /// The pending change with which this process has replaced an automatic failover, to name its successor.
+        var automaticClosing: (epoch: UInt64, number: UInt64)?
         /// When the last lease ends that this process has granted to a primary without a backlog.
         var grantedUntil = Int64.min
     }
@@ -41,7 +45,33 @@ package final class LeaseTracker: Sendable {
     /// Whether the primary can write under a lease from this process.
     package var isGranted: Bool { state.withLock { time.elapsedMilliseconds < $0.grantedUntil } }
 
-    func recordRequest(of region: RegionID) { state.withLock { $0.requestedAt[region] = time.elapsedMilliseconds } }
+    /// Records a request, and forgets the regions that were removed.
+    ///
+    /// A program may run its keeper only while its region is the primary, and stops it when it learns of the next one.
+    /// Such requests do not show that the region will continue to ask, so they start no record.
+    func recordRequest(of region: RegionID, _ machine: FailoverMachine) {
+        let (now, configuration) = (time.elapsedMilliseconds, machine.configuration)
+        let isSecondary = (try? machine.status(of: region).role) == .secondary
+        state.withLock { state in
+            state.primaryAt[machine.actingPrimary] = now
+            state.primaryAt = state.primaryAt.filter { now - $0.value < configuration.suspectAfterMilliseconds }
+            state.requestedAt = state.requestedAt.filter { configuration.regions.contains($0.key) }
+            guard state.requestedAt[region] != nil || isSecondary && state.primaryAt[region] == nil else { return }
+            state.requestedAt[region] = now
+        }
+    }
+
+    /// Records that the next pending change continues the automatic failover that is pending in `machine`.
+    func recordReplacement(in machine: FailoverMachine) {
+        state.withLock { $0.automaticClosing = (machine.epoch, machine.leases.closings &+ 1) }
+    }
+
+    /// Whether the failure detector has begun the pending change, as far as this process knows.
+    package func isFailoverAutomatic(_ machine: FailoverMachine) -> Bool {
+        guard let closing = machine.leases.closing, !closing.isHandover else { return false }
+        let replacement = state.withLock { $0.automaticClosing }
+        return closing.kind == .automaticFailover || replacement.map { $0 == (machine.epoch, closing.number) } ?? false
+    }
 
     func recordResponse(_ lease: Lease) {
         guard lease.validMilliseconds > 0, lease.backlog == nil else { return }
@@ -68,7 +98,7 @@ package final class LeaseTracker: Sendable {
     }
 
     /// Forgets the pending change of primary, because a rollback lets another change have its number or a lower one.
-    package func restartWait() { state.withLock { $0.seen = nil } }
+    package func restartWait() { state.withLock { ($0.seen, $0.automaticClosing) = (nil, nil) } }
 
     /// The command that completes or aborts an overdue change of primary; nil if none is due.
     ///

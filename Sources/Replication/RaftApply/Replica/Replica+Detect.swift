@@ -59,7 +59,7 @@ extension Replica {
             wakeReplays(&seen)
             let suspectAfter = stateMachine.machine?.configuration.suspectAfterMilliseconds ?? .max
             // The sleep throws only if the task is cancelled, which also ends the loop.
-            try? await clock.source.sleep(milliseconds: min(max(suspectAfter / 16, 1), 1000))
+            try? await clock.source.coarse.sleep(milliseconds: min(max(suspectAfter / 16, 1), 1000))
         }
     }
 
@@ -113,10 +113,8 @@ extension Replica {
         }
         let chosen = try await ReplicatedQueues(ReplicatedController(self)).avoidingSkippedSuccessor(step)
         let outcome = try await session.execute(chosen.caused(by: .detector, version: stateMachine.version))
-        // Once the failover names its successor, its completion cannot be told from that of an operator's.
-        if case .closing(.failover) = chosen { duties.withLock { $0.automaticFailovers += 1 } }
         guard case .promotion(let promotion) = outcome else { return }
-        if machine.leases.closing?.kind == .automaticFailover { duties.withLock { $0.automaticFailovers += 1 } }
+        if leases.isFailoverAutomatic(machine) { duties.withLock { $0.automaticFailovers += 1 } }
         for event in promotion.events { options.logger.logPrimaryChange(event, by: LeadCause.detector.caller) }
     }
 

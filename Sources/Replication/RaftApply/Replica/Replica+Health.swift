@@ -31,7 +31,7 @@ extension Replica {
         }
         var health = await Health(stateMachine.store, machine, consumers, gauges, now: clock.now.time)
         health.failure = stateMachine.failure ?? health.failure ?? logOutage
-        health.skippedSuccessors = machine.skippedSuccessors(regionsWithoutLeaseRequests)
+        health.record(withoutLeaseRequests: regionsWithoutLeaseRequests, machine)
         health.outbox = outbox.withLock { $0 }?.status
         do throws(HoldfastError) {
             try checkNotWaitingForSpace()
