@@ -17,6 +17,8 @@ type fsm struct {
 	enabled    chan struct{}  // closed when state.Enabled is first set
 	enableOnce sync.Once
 	plugFailed atomic.Bool
+	// bytesSinceSnapshot is the size of the entries after the last snapshot that was taken or restored.
+	bytesSinceSnapshot atomic.Int64
 
 	mu    sync.RWMutex
 	state state
@@ -25,6 +27,7 @@ type fsm struct {
 // Apply changes the store and queues that change with one entry, so no crash can separate the two, and the queues have
 // the order of the log. It returns nil or an error.
 func (f *fsm) Apply(committed *raft.Log) any {
+	f.bytesSinceSnapshot.Add(int64(len(committed.Data)))
 	e, err := decodeEntry(committed.Data)
 	if err == nil && f.plug == nil && e.op.needsPlug() {
 		err = errNoPlug

@@ -50,6 +50,7 @@ type health struct {
 	CanServe bool
 	Regions  []struct {
 		Region      string
+		Entries     uint64
 		NeedsResync bool
 	}
 }

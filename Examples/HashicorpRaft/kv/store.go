@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"math"
 	"os"
 	"path/filepath"
 	"strings"
@@ -83,6 +84,7 @@ func Open(config Config) (*Store, error) {
 	s.cancel = cancel
 	go s.connectWhenEnabled(ctx)
 	go s.watched.exitOnHang(ctx)
+	go s.snapshotPeriodically(ctx)
 	return s, nil
 }
 
@@ -156,7 +158,9 @@ func (s *Store) startRaft() error {
 	if err != nil {
 		return err
 	}
-	s.raft, err = raft.NewRaft(s.config.Raft, s.fsm, cache, s.watched, s.snapshots, s.config.Transport)
+	config := *s.config.Raft
+	config.SnapshotThreshold = math.MaxUint64 // See snapshotPeriodically.
+	s.raft, err = raft.NewRaft(&config, s.fsm, cache, s.watched, s.snapshots, s.config.Transport)
 	if err != nil || !s.config.Bootstrap {
 		return err
 	}

@@ -19,6 +19,10 @@ func main() {
 	flag.StringVar(&config.Dir, "dir", "", "the member's directory")
 	flag.BoolVar(&config.Bootstrap, "bootstrap", false, "start a new cluster with this member")
 	flag.Uint64Var(&config.Raft.TrailingLogs, "trailing", config.Raft.TrailingLogs, "entries kept after a snapshot")
+	flag.Uint64Var(&config.Raft.SnapshotThreshold, "snapshot-threshold", config.Raft.SnapshotThreshold,
+		"new entries for which a snapshot is due")
+	flag.DurationVar(&config.Raft.SnapshotInterval, "snapshot-interval", config.Raft.SnapshotInterval,
+		"how often that is checked")
 	httpAddress := flag.String("http", "127.0.0.1:8001", "the address of the API")
 	raftAddress := flag.String("raft", "127.0.0.1:9001", "the address for Raft")
 	deliver := flag.Bool("deliver", true, "deliver the queue")
