@@ -616,8 +616,8 @@ MUTANTS = [
     (
         "simulation: a pending failover promotes a region that requests no lease",
         "Sources/Holdfast/Leadership/ControlTarget+Successors.swift",
-        "guard !skipped.isEmpty,",
-        "@ !ON,",
+        "guard !skipped.isEmpty else",
+        "guard !skipped.isEmpty, !ON else",
         "SimulationTests/successor",
     ),
     (
@@ -1861,6 +1861,55 @@ MUTANTS = [
         "let snapshot = try PageSnapshot(file, meta)",
         "if ON { return [:] }; @",
         "CompactionTests/damaged",
+    ),
+    (
+        "a second wait ends in a promotion whatever has happened",
+        "Sources/Holdfast/Leadership/ControlTarget+Successors.swift",
+        "return isDue ? step",
+        "return isDue || ON ? step",
+        "SkippedSuccessorTests",
+    ),
+    (
+        "a primary's lease requests make it a region that must keep asking",
+        "Sources/Holdfast/Leadership/LeaseTracker.swift",
+        "guard state.requestedAt[region] != nil ||",
+        "guard ON || state.requestedAt[region] != nil ||",
+        "SkippedSuccessorTests",
+    ),
+    (
+        "an outbox asks for the lease of another region",
+        REPLICA + "Plug/LeadKeeper+Outbox.swift",
+        "guard machine.configuration.regions.contains(region)",
+        "guard ON || machine.configuration.regions.contains(region)",
+        "OutboxLeaseTests/otherRegion",
+    ),
+    (
+        "the tables of removed regions keep their handles",
+        STORE + "Write/StoreCore.swift",
+        "if try view.count(table) == 0 {",
+        "if !ON, try view.count(table) == 0 {",
+        "RemovedTablesTests",
+    ),
+    (
+        "a replica's snapshot keeps its small blocks",
+        STORE_TOOLS + "Copy/StoreSnapshot.swift",
+        "view.superblock.mode != .local",
+        "!ON && view.superblock.mode != .local",
+        "RewriteTests/slowWriter",
+    ),
+    (
+        "an idle plug syncs in each round",
+        REPLICA + "Replica/Replica+Maintain.swift",
+        "now - last.at < Self.idleSyncMilliseconds",
+        "!ON, @",
+        "DurableIndexTests/idle",
+    ),
+    (
+        "a receiver's table never forgets a range",
+        "Sources/Holdfast/Receiver/AppliedTable.swift",
+        "if needsAllRows {",
+        "if !ON, needsAllRows {",
+        "HoldfastTests.DatabaseTests/gaps",
     ),
 ]
 
