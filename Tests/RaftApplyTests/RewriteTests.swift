@@ -91,6 +91,19 @@ import Testing
         await plugs.end()
     }
 
+    @Test("the health warns of a limit on bytes although merged blocks take far less") func limit() async throws {
+        let plugs = try await Plugs(count: 1) { $0.maintenanceMilliseconds = 600_000 }
+        let controller = ReplicatedController(plugs[0])
+        try await controller.append((1...100).map { Replicas.write($0, 300) }, to: "eu")
+        let queue = try #require(try await controller.statistics().first { $0.region == "eu" })
+        #expect(queue.storedBytes < queue.rawBytes / 2)
+        try await controller.setLimits(QueueLimits(bytesMax: queue.rawBytes), for: "eu")
+        try await controller.setTotalLimits(TotalLimits(bytesMax: 2 * queue.rawBytes))
+        let health = await controller.health()
+        #expect(health.regions.first { $0.region == "eu" }?.limitUse == 1 && health.totalUse == 0.5)
+        await plugs.end()
+    }
+
     @Test("a replica does not take a restored or loaded store for the state of its log", arguments: [false, true])
     func restored(again: Bool) async throws {
         let directory = try TemporaryDirectory()

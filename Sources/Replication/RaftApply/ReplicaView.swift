@@ -16,7 +16,7 @@ public struct ReplicaView: Sendable, Hashable {
     }
 
     package init(_ view: borrowing StoreView, index: UInt64) throws(HoldfastError) {
-        self.init(index: index, machine: nil, queues: try view.regionRows().map { QueueStatistics($0.0, $0.1) })
+        self.init(index: index, machine: nil, queues: try view.queueStatistics())
         guard !queues.isEmpty else { return }
         let snapshot = try MachineRows.load(queues.map(\.region), rows: try view.machineRows())
         machine = try mappingFailoverErrors { () throws(FailoverError) in try FailoverMachine(restoring: snapshot) }

@@ -145,9 +145,13 @@ public struct QueueStatistics: Sendable, Hashable {
     public var pausedUntil: Timestamp?
     /// The limits of the queue.
     public var limits: QueueLimits
+    /// The size that counts against the limits on bytes: the raw one in a replica, and otherwise the stored one.
+    package var bytesAgainstLimit: UInt64 { isOfReplica ? rawBytes : storedBytes }
+    private let isOfReplica: Bool
 
-    package init(_ region: RegionID, _ row: RegionRow) {
+    package init(_ region: RegionID, _ row: RegionRow, isOfReplica: Bool = false) {
         self.region = region
+        self.isOfReplica = isOfReplica
         queue = row.number
         headPosition = row.headPosition
         nextPosition = row.nextPosition
@@ -183,7 +187,7 @@ extension QueueStatistics {
     public func limitUse(at now: Timestamp) -> Double? {
         var uses: [Double] = []
         if let most = limits.entriesMax { uses.append(most > 0 ? Double(entries) / Double(most) : 1) }
-        if let most = limits.bytesMax { uses.append(most > 0 ? Double(storedBytes) / Double(most) : 1) }
+        if let most = limits.bytesMax { uses.append(most > 0 ? Double(bytesAgainstLimit) / Double(most) : 1) }
         if let most = limits.ageMaxMilliseconds {
             uses.append(most > 0 ? Double(oldestMilliseconds(at: now)) / Double(most) : 1)
         }
@@ -200,7 +204,7 @@ extension TotalLimits {
             let sum = queues.reduce(0.0) { $0 + Double(value($1)) }
             return most > 0 ? sum / Double(most) : 1
         }
-        return [use(entriesMax, \.entries), use(bytesMax, \.storedBytes)].compactMap { $0 }.max()
+        return [use(entriesMax, \.entries), use(bytesMax, \.bytesAgainstLimit)].compactMap { $0 }.max()
     }
 
     /// Returns how close these limits are to rejecting or dropping some region's writes, which they do at 1.
@@ -216,6 +220,6 @@ extension TotalLimits {
             return uses.map { min(1, Double($0.value) / Double(max(1, shares.allowance(of: $0.key, usage: uses)))) }
                 .max() ?? 0
         }
-        return max(total, fullest(entriesMax, \.entries), fullest(bytesMax, \.storedBytes))
+        return max(total, fullest(entriesMax, \.entries), fullest(bytesMax, \.bytesAgainstLimit))
     }
 }

@@ -36,7 +36,7 @@ package struct QueueMetrics: Sendable {
             return true
         }
         self.counts = counts
-        queues = try view.regionRows().map { QueueStatistics($0.0, $0.1) }
+        queues = try view.queueStatistics()
         limits = try view.totalLimits()
         unqueuedWrites = view.superblock.unqueued.totalCount
         comparison = view.superblock.hasWAL ? try view.superblock.comparisonReport() : nil

@@ -119,7 +119,7 @@ extension Diagnostics {
         let limits = queue.limits
         let uses = [
             limits.entriesMax.map { "\(queue.entries) of at most \($0) entries" },
-            limits.bytesMax.map { "\(bytesText(queue.storedBytes)) of at most \(bytesText($0))" },
+            limits.bytesMax.map { "\(bytesText(queue.bytesAgainstLimit)) of at most \(bytesText($0))" },
             limits.ageMaxMilliseconds.map {
                 """
                 an oldest entry aged \(durationText(queue.oldestMilliseconds(at: state.now))), with a limit of \
@@ -136,7 +136,7 @@ extension Diagnostics {
 
     /// Advises how to free space on a full disk by dropping half of the largest queue.
     private mutating func adviseFreeingSpace(_ queue: QueueStatistics, _ state: StoreState) {
-        let change = "--region \(queue.region) --bytes \(queue.storedBytes / 2) --overflow dropOldest"
+        let change = "--region \(queue.region) --bytes \(queue.bytesAgainstLimit / 2) --overflow dropOldest"
         warn(
             queue,
             "Its queue takes \(bytesText(queue.storedBytes)) of the full disk.",

@@ -18,13 +18,13 @@ extension ReplayStore: StoreReading {}
 extension StoreReading {
     /// The statistics of every queue, in the byte order of the regions' names.
     package func statistics() async throws(HoldfastError) -> [QueueStatistics] {
-        try await read { (view) throws(HoldfastError) in try view.regionRows().map { QueueStatistics($0.0, $0.1) } }
+        try await read { (view) throws(HoldfastError) in try view.queueStatistics() }
     }
 
     package func statistics(of region: RegionID) async throws(HoldfastError) -> QueueStatistics {
         try await read { (view) throws(HoldfastError) in
             guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
-            return QueueStatistics(region, row)
+            return QueueStatistics(region, row, isOfReplica: view.superblock.mode != .local)
         }
     }
 
@@ -75,5 +75,13 @@ extension StoreReading {
                 (block) throws(FormatError) in try block.entries(codec)
             }
         }
+    }
+}
+
+extension StoreView {
+    /// The statistics of every queue, in the order of the regions' names.
+    package func queueStatistics() throws(HoldfastError) -> [QueueStatistics] {
+        let isOfReplica = superblock.mode != .local
+        return try regionRows().map { QueueStatistics($0.0, $0.1, isOfReplica: isOfReplica) }
     }
 }

@@ -12,7 +12,7 @@ struct StoreState: Sendable {
     init(_ view: borrowing StoreView) throws(HoldfastError) {
         superblock = view.superblock
         machine = try view.machine()
-        queues = try view.regionRows().map { QueueStatistics($0.0, $0.1) }
+        queues = try view.queueStatistics()
         wal = try view.wal()
         comparison = try superblock.comparisonReport()
     }
