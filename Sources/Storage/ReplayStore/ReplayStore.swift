@@ -289,7 +289,10 @@ package final class ReplayStore: Sendable {
 
     /// Whether the tables of removed regions have used up most of LMDB's handles; reopening the store frees them.
     package var isShortOfTables: Bool {
-        catalog.withLock { $0.databases.count + $0.currentMemtables.0.tables.count } >= StoreLimits.databasesMax * 3 / 4
+        let count = catalog.withLock { catalog in
+            catalog.databases.count + catalog.currentMemtables.0.tables.count { catalog.databases[$0.table] == nil }
+        }
+        return count >= StoreLimits.databasesMax * 3 / 4
     }
 
     /// Throws if a change would be refused: after a close or a failure, and in a forked child.
