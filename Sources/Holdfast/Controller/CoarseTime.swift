@@ -27,7 +27,7 @@ package struct CoarseTime: TimeSource {
         var lastNumber: UInt64 = 0
     }
 
-    /// The interval between two ticks. Shorter sleeps are exact, and have timers of their own.
+    /// The interval between two ticks; shorter sleeps are exact, and have timers of their own.
     package static let tickMilliseconds: Int64 = 500
     /// Longer sleeps are exact too, because they are rare.
     private static let sleepMillisecondsMax: Int64 = 60_000

@@ -11,6 +11,7 @@ extension FailoverMachine {
     /// - Parameters:
     ///   - ages: How long ago each region last requested a lease, in milliseconds.
     ///   - ageMin: The age up to which a newer request may be unknown.
+    /// - Returns: The regions that an automatic failover skips.
     package func regionsWithoutLeaseRequests(_ ages: [RegionID: Int64], ageMin: Int64 = 0) -> Set<RegionID> {
         guard configuration.leaseMilliseconds != nil else { return [] }
         return Set(ages.filter { $0.value >= max(ageMin, configuration.suspectAfterMilliseconds) }.keys)

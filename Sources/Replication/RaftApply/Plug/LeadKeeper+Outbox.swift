@@ -73,7 +73,9 @@ extension Replica {
         return true
     }
 
-    /// Whether every committed write has left the queues. A mark stands for writes that were dropped or never queued.
+    /// Whether every committed write has left the queues.
+    ///
+    /// A mark stands for writes that were dropped or never queued.
     fileprivate func isDrained() async throws -> Bool {
         try await wait(for: .linearizable)
         return try await stateMachine.store.statistics().allSatisfy {
