@@ -1909,7 +1909,7 @@ MUTANTS = [
         "Sources/Holdfast/Receiver/AppliedTable.swift",
         "if needsAllRows {",
         "if !ON, needsAllRows {",
-        "HoldfastTests.DatabaseTests/gaps",
+        "DatabaseTests/gaps",
     ),
 ]
 

@@ -3,7 +3,7 @@ import Testing
 
 @testable import Holdfast
 
-@Suite("The shared timer") struct CoarseTimeTests {
+@Suite("The shared timer", .throttled) struct CoarseTimeTests {
     @Test("a sleep ends at a tick, at most a quarter of a second from its deadline") func rounding() throws {
         for now in Int64(10_000)..<10_500 {
             for milliseconds in [500, 937, 1000, 1500] as [Int64] {
