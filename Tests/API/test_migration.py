@@ -68,20 +68,20 @@ class MigrationTest(RestoringTest):
     def test_a_stopped_replica_becomes_a_local_store(self) -> None:
         node = self.replica()
         node.post("/configure", DEPLOYMENT)
-        for number in range(1, 11):
+        for number in range(1, 8):
             node.post("/append?region=eu", writes([number]))
         words = ["restore", "r1", "--to", "data", "--epoch", 1, "--up-to-date", "--yes"]
         self.assertEqual(tool(*words).returncode, 75)
         node.stop()
         self.assertIn("shut down cleanly", tool(*words).stderr)
 
-        # Each small write has a block of its own, so it is larger when stored than uncompressed.
+        # So few writes are not merged, and each is larger in a block of its own than uncompressed.
         for limit in 600, 60_000:
             node.start()
             node.post("/limits?region=eu", {"bytes": limit})
             expected = self.rows("records", "r1")
             node.stop(signal.SIGTERM)
             self.assertEqual("would reject appends" in tool(*words).stderr, limit == 600)
-        self.assertEqual((len(expected), self.rows("records", "data"), self.marked("data")), (10, expected, []))
+        self.assertEqual((len(expected), self.rows("records", "data"), self.marked("data")), (7, expected, []))
         self.succeeds(tool("restore", "r1", "--to", "unsure", "--epoch", 1, "--yes"))
         self.assertEqual((self.rows("records", "unsure"), self.marked("unsure")), (expected, ["ap", "eu"]))
