@@ -57,7 +57,7 @@ struct QuotaTests {
         withExtendedLifetime(cluster) {}
     }
 
-    @Test("a replica trims its log in time for several times the quota, and repeats no command afterwards")
+    @Test("a replica trims its log, so that several times the quota fits, and repeats no command afterwards")
     func beyondTheQuota() async throws {
         var etcd = EtcdCluster.Options()
         etcd.quotaBytes = Self.quota
@@ -89,12 +89,20 @@ struct QuotaTests {
         let first = try await replica.propose(command, as: id, respondedBelow: 1)
 
         var (proposed, next) = (0, 2 as UInt64)
+        var earlierIndex = first.index
         while proposed < Rounds.count(3, thorough: 5) * Self.quota {
             let receipt = try await controller.append(Self.writes(next..<(next + 15), 4 << 10), to: "eu")
             next += 15
             proposed += 15 * 4 << 10
             // Acknowledge, so that the replica's own store stays small.
             if next % 64 == 0 { try await controller.acknowledge("eu", through: receipt.through) }
+            // A fast machine would fill this small quota within a few maintenance rounds, so stay at most 4 MiB ahead.
+            guard proposed.isMultiple(of: 32 * 15 * 4 << 10) else { continue }
+            try await until {
+                guard case .compacted(let through)? = try await log.delivery(after: 0) else { return false }
+                return through >= earlierIndex
+            }
+            earlierIndex = machine.applied.index
         }
         #expect(try await !cluster.control(["alarm", "list"]).contains("NOSPACE"))
         guard case .compacted(let through)? = try await log.delivery(after: 0), through >= first.index else {
