@@ -23,6 +23,18 @@ static uint64_t count_entries(host *members, int count) {
     return entries;
 }
 
+// The bytes that this process has caused to be written to the disk, without the file system's journal.
+static double written_bytes(void) {
+    FILE *file = fopen("/proc/self/io", "r");
+    CHECK(file);
+    char name[32];
+    double value;
+    do CHECK(fscanf(file, "%31s %lf", name, &value) == 2);
+    while (strcmp(name, "write_bytes:") != 0);
+    fclose(file);
+    return value;
+}
+
 int main(int argument_count, char **arguments) {
     CHECK(argument_count == 3);
     int count = atoi(arguments[1]), seconds = atoi(arguments[2]);
@@ -39,15 +51,17 @@ int main(int argument_count, char **arguments) {
         // A store begins to watch its files after a few syncs.
         for (int round = 0; round < 8; round++) commit(&members[i], (holdfast_write){.key = "k", .key_size = 1}, eu, 1);
     }
-    // Let the elections end.
-    sleep(10);
+    // Let the elections end, and the silent regions become suspect.
+    sleep(20);
 
     uint64_t entries = count_entries(members, count);
     double began = seconds_of(CLOCK_MONOTONIC), used = seconds_of(CLOCK_PROCESS_CPUTIME_ID);
+    double written = written_bytes();
     sleep(seconds);
     double elapsed = seconds_of(CLOCK_MONOTONIC) - began;
     printf("processor: %.1f %% of a core\n", 100 * (seconds_of(CLOCK_PROCESS_CPUTIME_ID) - used) / elapsed);
     printf("log entries: %.1f a second\n", (count_entries(members, count) - entries) / elapsed);
+    printf("written: %.0f KiB a second\n", (written_bytes() - written) / 1024 / elapsed);
     fflush(stdout);
     CHECK(system("grep -E '^(Threads|VmSize|RssAnon|RssFile)' /proc/$PPID/status; "
                  "echo descriptors: $(ls /proc/$PPID/fd | wc -l); "
