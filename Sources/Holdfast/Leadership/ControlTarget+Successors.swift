@@ -57,8 +57,8 @@ extension ControlTarget {
         }
         guard !skipped.isEmpty else { return step }
         let plan = try await failoverPlan()
-        // A failover that names its successor is not tied to the pending one, which the primary's return may have ended.
         guard plan.successor.map(skipped.contains) == true else { return step }
+        // A failover that names its successor is not tied to the pending one, which the primary's return may have ended.
         let current = try await linearizableMachine()
         guard let closing = current.leases.closing, step == .closing(.finish(closing.number)) else { return step }
         guard let successor = plan.successors(skipping: skipped).first else {

@@ -86,7 +86,7 @@ public final class Replica: Sendable {
     let progress = Lock(ReplicaProgress())
     let duties = Lock(LeaderDuties())
     let condition: Lock<ReplicaCondition>
-    /// Signalled whenever an assessment of `condition` finds a fault.
+    /// Wakes the leader's tasks when this member's disk is faulty or it lags behind the others, so that it steps down.
     let faults = QueueSignal()
     let admission = Lock(SpaceAdmission())
     /// When this member last heard from each region, on its steady clock.
