@@ -1,4 +1,4 @@
-"""The manual's table of subcommands, and the copy of the manual in the Debian package."""
+"""The manual's tables of the tool, and the copy of the manual in the Debian package."""
 
 import json
 import pathlib
@@ -33,13 +33,25 @@ def links(page: pathlib.Path) -> set[str]:
     return {target for target in re.findall(r"\]\(([^)#\s]+)[^)\s]*\)", page.read_text()) if "://" not in target}
 
 
+def names_in_first_column(section: str) -> list[str]:
+    """The names in backticks in the first column of a section's tables."""
+    return re.findall(r"`([^`]+)`", " ".join(re.findall(r"^\|([^|]*)\|", section, re.MULTILINE)))
+
+
 class ManualTest(unittest.TestCase):
     def test_the_table_lists_each_subcommand_of_the_help_once(self) -> None:
         page = (ROOT / "Documentation/Tool.md").read_text()
         section = page.split("\n## Subcommands\n")[1].split("\n## ")[0]
-        first_cells = " ".join(re.findall(r"^\|([^|]*)\|", section, re.MULTILINE))
         described = json.loads(tool("--experimental-dump-help").stdout)["command"]
-        self.assertCountEqual(re.findall(r"`([^`]+)`", first_cells), subcommands(described))
+        self.assertCountEqual(names_in_first_column(section), subcommands(described))
+
+    def test_the_tables_explain_each_member_of_the_report_of_recover_once(self) -> None:
+        directory = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.assertEqual(tool("init", directory / "store", "--local", "us", "--regions", "us,eu").returncode, 0)
+        report = json.loads(tool("recover", directory / "store", "--to", directory / "recovered").stdout)
+        section = (ROOT / "Documentation/DamageAndRecovery.md").read_text().split("\n### The report in JSON\n")[1]
+        members = [*report, *(report["regions"][0].keys() - {"region"})]
+        self.assertCountEqual(names_in_first_column(section), members)
 
     def test_the_packaged_manual_links_only_to_packaged_files_and_names_the_others(self) -> None:
         directory = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory())) / "doc"
