@@ -1,4 +1,4 @@
-"""The manual's tables of the tool, and the copy of the manual in the Debian package."""
+"""The manual's reading lists, its tables for the tool, and the copy of the manual in the Debian package."""
 
 import json
 import pathlib
@@ -38,7 +38,39 @@ def names_in_first_column(section: str) -> list[str]:
     return re.findall(r"`([^`]+)`", " ".join(re.findall(r"^\|([^|]*)\|", section, re.MULTILINE)))
 
 
+def passage(target: str, stop: str) -> str:
+    """The page or section to which a link of the index leads. It ends before the heading `stop`, if that is given."""
+    name, _, anchor = target.partition("#")
+    text = (ROOT / "Documentation" / name).read_text()
+    if stop:
+        return text[: text.index(f"\n## {stop}\n")]
+    if not anchor:
+        return text
+    sections = re.split(r"^## ", text, flags=re.MULTILINE)
+    anchors = [re.sub(r"[^\w -]", "", section.partition("\n")[0]).lower().replace(" ", "-") for section in sections]
+    return sections[anchors.index(anchor)]
+
+
+def reading_lists() -> dict[str, int]:
+    """The number of words in each reading list. Of the alternatives in an item with "or", the longest counts."""
+    section = (ROOT / "Documentation/README.md").read_text().split("\n## Reading lists\n")[1].split("\n## ")[0]
+    lengths = {}
+    for reading_list in section.split("\n### ")[1:]:
+        title, *items = (" ".join(item.split()) for item in re.split(r"\n\d+\. ", reading_list))
+        lengths[title] = 0
+        for item in items:
+            parts = re.findall(r'\]\(([^)]+)\)(?:, stopping at "([^"]+)")?', item)
+            words = [len(passage(target, stop).split()) for target, stop in parts]
+            lengths[title] += max(words) if " or " in item else sum(words)
+    return lengths
+
+
 class ManualTest(unittest.TestCase):
+    def test_each_reading_list_has_fewer_than_5000_words(self) -> None:
+        lengths = reading_lists()
+        self.assertEqual(len(lengths), 3)
+        self.assertLess(max(lengths.values()), 5000, lengths)
+
     def test_the_table_lists_each_subcommand_of_the_help_once(self) -> None:
         page = (ROOT / "Documentation/Tool.md").read_text()
         section = page.split("\n## Subcommands\n")[1].split("\n## ")[0]
