@@ -34,7 +34,7 @@ package struct Superblock: Sendable, Hashable {
     package var journal: JournalMetadata?
     /// The newest writes relayed from the regions' outboxes; nil until a `RegionService` relays a write.
     package var outbox: OutboxRecord?
-    /// The encoded ``ComparisonReport``; it is decoded on demand, because every read of the store loads the superblock.
+    /// The encoded ``ComparisonReport``, which is decoded on demand.
     package var comparison: [UInt8]?
     /// A log index through which a replica has processed every entry, including those that are not commands; 0 if none
     /// was recorded.

@@ -31,7 +31,7 @@ extension ReplayStore {
         _ body: (borrowing StoreView) throws(HoldfastError) -> Value
     ) throws(HoldfastError) -> Value {
         try checkProcess()
-        // `sync` runs the read on this thread, but through the `readers` dispatch queue, so that `close` waits for it.
+        // `sync` runs the read on this thread, but through `readQueue`, so that `close` waits for it.
         return try readQueue.sync { readSnapshot(body) }.get()
     }
 
@@ -47,25 +47,29 @@ extension ReplayStore {
             guard let opened else {
                 throw groupCommit.staged.withLock { $0.isClosing ? nil : $0.poison } ?? GroupCommit.closed
             }
-            return .success(try body(try StoreView.open(try beginSnapshot(in: opened.environment), isNew: false)))
+            return .success(try body(try beginSnapshot(in: opened.environment)))
         } catch {
             return .failure(error.at(path))
         }
     }
 
     /// Returns a snapshot of the last commit: an LMDB read transaction and the memtable that belongs to it.
-    private func beginSnapshot(in environment: Environment) throws(HoldfastError) -> RowSource {
+    private func beginSnapshot(in environment: Environment) throws(HoldfastError) -> StoreView {
         while true {
             let lmdb = try Self.beginRead(environment)
             let number = lmdb.number
-            let (databases, known) = catalog.withLock { ($0.databases, $0.memtable(above: number)) }
+            let (databases, known, superblock) = catalog.withLock {
+                // A checkpoint that is not published yet can have changed the superblock.
+                ($0.databases, $0.memtable(above: number), number == $0.checkpoint ? $0.superblock : nil)
+            }
             // The catalog has no matching memtable while a checkpoint is being published, so retry. After a failed
             // commit the catalog is never updated, and the read uses the data file alone.
             guard let memtable = known ?? (groupCommit.staged.withLock { $0.poison != nil } ? Memtable() : nil) else {
                 sched_yield()
                 continue
             }
-            return RowSource(.transaction(TransactionRows(lmdb: lmdb, databases: databases)), memtable)
+            let rows = RowSource(.transaction(TransactionRows(lmdb: lmdb, databases: databases)), memtable)
+            return try StoreView(ofOpenStore: rows, superblock)
         }
     }
 

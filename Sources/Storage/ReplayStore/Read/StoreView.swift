@@ -79,16 +79,13 @@ package struct StoreView: RowReader, ~Copyable {
     /// Opens a view of the store in the rows of `source`.
     ///
     /// `unknown`: The name of a table that does not belong to a store, if there is one.
-    /// `isNew`: Whether the store is being read from scratch, so that `source` has every table and the format version
-    /// must be checked; false for a read of a store that this process has open for writing.
     static func open(
         _ source: RowSource,
         _ unknown: String? = nil,
-        isNew: Bool = true,
         isComplete: Bool = true,
         readBytes: Int = readBytesMax
     ) throws(HoldfastError) -> StoreView {
-        if isNew { try checkFormat(source, isComplete) }
+        try checkFormat(source, isComplete)
         if let unknown {
             throw HoldfastError(
                 code: .damaged,
@@ -97,7 +94,7 @@ package struct StoreView: RowReader, ~Copyable {
             ).because(.pages)
         }
         let superblock = try readSuperblock(source)
-        return StoreView(source: source, superblock: superblock, readBytes: readBytes, knowsTables: isNew)
+        return StoreView(source: source, superblock: superblock, readBytes: readBytes, knowsTables: true)
     }
 
     /// Rejects a newer format before reading anything whose layout may have changed with it.
@@ -134,10 +131,10 @@ package struct StoreView: RowReader, ~Copyable {
         )
     }
 
-    private static func readSuperblock(_ source: RowSource) throws(HoldfastError) -> Superblock {
+    fileprivate static func readSuperblock(_ source: RowSource) throws(HoldfastError) -> Superblock {
         var rows: [Superblock.Name: [UInt8]] = [:]
         for name in Superblock.Name.allCases where name != .comparison {
-            // Every read loads the superblock, so a local store, whose mode is 0, does not look for a replica's rows.
+            // A local store, whose mode is 0, has none of a replica's rows.
             if name.isOfReplica, rows[.mode]?.first == 0 { continue }
             rows[name] = try row(Key.text(name.rawValue), .superblock, source)
         }
@@ -351,5 +348,23 @@ package struct StoreView: RowReader, ~Copyable {
         guard case .transaction(let rows) = source.stored else { return }
         // The kernel also maps the neighbours of each page, so small blocks cost far more than their size.
         rows.noteStreamed(bytes: max(Int(block.storedBytes), 4 << 10))
+    }
+}
+
+extension StoreView {
+    /// Opens a view of a store that this process has open for writing, and whose format it has checked.
+    ///
+    /// `known`: The superblock that the writer has published together with these rows; nil if it must be decoded.
+    init(ofOpenStore source: RowSource, _ known: Superblock?) throws(HoldfastError) {
+        let superblock = if let known { known } else { try Self.readSuperblock(source) }
+        assert(Self.agrees(superblock, with: source), "the published superblock differs from its rows: \(superblock)")
+        self.init(source: source, superblock: superblock, readBytes: Self.readBytesMax, knowsTables: false)
+    }
+
+    private static func agrees(_ published: Superblock, with source: RowSource) -> Bool {
+        guard var stored = try? readSuperblock(source) else { return true }
+        // The writer notes a background checkpoint when it begins. The memtable has the transaction's number meanwhile.
+        if source.memtable.transaction != nil { stored.journal = published.journal }
+        return stored == published
     }
 }

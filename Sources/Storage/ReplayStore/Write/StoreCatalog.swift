@@ -23,6 +23,8 @@ package struct StoreCatalog: Sendable {
     package var store: StoreID
     /// The fencing epoch.
     var epoch: UInt64 = 0
+    /// The writer's superblock, which saves each read from decoding it; nil until the store has been opened.
+    var superblock: Superblock?
 
     init(databases: [Table: Database] = [:], checkpoint: UInt64 = 0, memtable: Memtable = Memtable(), store: StoreID) {
         self.databases = databases

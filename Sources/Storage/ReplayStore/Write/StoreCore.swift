@@ -115,6 +115,7 @@ package final class StoreCore {
         catalog.withLock {
             $0.add(running.changes, to: (memtable, nextMemtable))
             $0.epoch = epoch
+            $0.superblock = superblock
         }
     }
 
@@ -127,6 +128,7 @@ package final class StoreCore {
             store: superblock.store
         )
         published.epoch = epoch
+        published.superblock = superblock
         catalog.withLock { $0 = published }
     }
 
@@ -221,7 +223,10 @@ package final class StoreCore {
     /// Replaces the memtable with `nextMemtable` after the background checkpoint has succeeded.
     func completeBackgroundCheckpoint() {
         memtable = exchange(&nextMemtable, with: nil) ?? Memtable()
-        catalog.withLock { $0.completeBackgroundCheckpoint() }
+        catalog.withLock {
+            $0.completeBackgroundCheckpoint()
+            $0.superblock?.journal = superblock.journal
+        }
     }
 
     /// Discards `nextMemtable` after the background checkpoint has failed; the memtable still has every change.
