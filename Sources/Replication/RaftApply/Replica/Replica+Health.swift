@@ -45,7 +45,7 @@ extension Replica {
     /// Updates all gauges; after an error of the store, those of the queues keep their values.
     func reportGauges() async {
         let store = stateMachine.store
-        guard store.options.metrics.isCollected else { return }
+        guard store.options.metrics.needsGauges else { return }
         gauges.report(.stopped, stateMachine.failure != nil)
         gauges.report(.logReachable, logOutage == nil)
         for gauge in outbox.withLock({ $0 })?.status.gauges ?? [] { gauges.report(gauge.name, gauge.value) }

@@ -12,7 +12,7 @@ extension StoreOptions {
 }
 
 /// A swift-metrics backend for those of the library's metrics that cannot be computed from the store.
-final class LibraryMetrics: MetricsFactory {
+final class LibraryMetrics: OnDemandMetrics {
     /// The backend of a node's process.
     static let shared = LibraryMetrics()
 

@@ -89,7 +89,7 @@ package struct StoreGauges: Sendable {
 
     /// Updates the gauges of all queues, and removes those of the regions that no longer have one.
     package func report(_ queues: [QueueStatistics], _ limits: TotalLimits, now: Timestamp) {
-        guard scope.isCollected else { return }
+        guard scope.needsGauges else { return }
         scope.gauge(MetricName.totalLimitRatio.rawValue).record(limits.pressure(on: queues) ?? 0)
         for queue in queues {
             let (region, labels) = (queue.region, queue.region.metricLabels)
@@ -112,7 +112,7 @@ package struct StoreGauges: Sendable {
     /// `rowsDiffer`: Whether the comparison has found a difference; nil without write-ahead replication. That gauge has
     /// no labels for the table and the range, because their series would accumulate.
     package func report(_ status: RegionStatus, rowsDiffer: Bool?) {
-        guard scope.isCollected else { return }
+        guard scope.needsGauges else { return }
         for name in [MetricName.regionState, .awaitsReadmission] {
             for (labels, value) in status.samples(name) {
                 record(value.number, name.rawValue, labels, of: status.region)

@@ -1,6 +1,9 @@
 package import Metrics
 internal import RegionFailover
 
+/// A backend that computes the gauges from the store at each scrape, so that no periodic work has to update them.
+package protocol OnDemandMetrics: MetricsFactory {}
+
 /// Creates the metrics of one store, with the user's labels.
 package struct MetricScope: Sendable {
     package typealias Labels = [(String, String)]
@@ -13,8 +16,8 @@ package struct MetricScope: Sendable {
 
     private var factory: any MetricsFactory { backend ?? MetricsSystem.factory }
 
-    /// Whether any backend receives the metrics.
-    package var isCollected: Bool { !(factory is NOOPMetricsHandler) }
+    /// Whether a backend depends on periodic updates of the gauges.
+    package var needsGauges: Bool { !(factory is NOOPMetricsHandler || factory is any OnDemandMetrics) }
 
     /// Throws `invalidConfiguration` for a label that Prometheus would reject, or that Holdfast sets itself.
     func checkLabels() throws(HoldfastError) {
