@@ -41,16 +41,7 @@ extension TimeSource {
     }
 
     /// The default implementation, which sleeps on the system's clock.
-    public func sleep(milliseconds: Int64) async throws {
-        // Swift's runtime frees the timer of a cancelled sleep only at its deadline, and never if the deadline
-        // overflows. Most timeouts are cancelled, so sleep in steps of one minute to free their timers promptly.
-        var left = max(0, milliseconds)
-        repeat {
-            let step = min(left, 60_000)
-            try await Task.sleep(for: .milliseconds(step))
-            left -= step
-        } while left > 0
-    }
+    public func sleep(milliseconds: Int64) async throws { try await System.sleep(milliseconds: milliseconds) }
 
     /// Runs `body` with a timeout; on expiry, cancels it, waits for it to end and returns nil.
     package func run<Value: Sendable>(within milliseconds: Int64, _ body: @escaping @Sendable () async throws -> Value)

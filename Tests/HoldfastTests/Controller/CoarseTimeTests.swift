@@ -1,3 +1,4 @@
+import HoldfastPlatform
 import TestSupport
 import Testing
 
@@ -7,11 +8,11 @@ import Testing
     @Test("a sleep ends at a tick, at most a quarter of a second from its deadline") func rounding() throws {
         for now in Int64(10_000)..<10_500 {
             for milliseconds in [500, 937, 1000, 1500] as [Int64] {
-                let tick = try #require(CoarseTime.tick(after: milliseconds, from: now))
+                let tick = try #require(SharedTimer.tick(after: milliseconds, from: now))
                 #expect(tick.isMultiple(of: 500) && abs(tick - now - milliseconds) <= 250)
             }
         }
-        for exact in [0, 499, .max] as [Int64] { #expect(CoarseTime.tick(after: exact, from: 10_000) == nil) }
+        for exact in [0, 499, .max] as [Int64] { #expect(SharedTimer.tick(after: exact, from: 10_000) == nil) }
     }
 
     @Test("a cancellation ends one sleep, and the others of its tick still end") func cancellation() async throws {

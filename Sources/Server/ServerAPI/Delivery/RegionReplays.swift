@@ -1,5 +1,6 @@
 internal import HTTPTransport
 package import Holdfast
+private import HoldfastPlatform
 private import Logging
 
 /// Delivers the queue of each region that has a receiver; runs on a local node, or on the leader replica.
@@ -96,6 +97,6 @@ package struct RegionReplays: Sendable {
 
     /// Sleeps until the next poll; returns false if the task is cancelled.
     private static func sleepUntilNextPoll() async -> Bool {
-        (try? await CoarseTime().sleep(milliseconds: CoarseTime.tickMilliseconds)) != nil
+        (try? await CoarseTime().sleep(milliseconds: SharedTimer.tickMilliseconds)) != nil
     }
 }

@@ -25,7 +25,7 @@ extension ReplayStore {
     func startCompactor() -> Task<Void, Never> {
         Task.detached { [weak self, trigger = options.compaction] in
             var compactor = Compactor(trigger: trigger)
-            while (try? await Task.sleep(for: .milliseconds(trigger.checkMilliseconds))) != nil {
+            while (try? await SharedTimer.sleep(milliseconds: Int64(trigger.checkMilliseconds))) != nil {
                 await self?.compactIfDue(&compactor)
             }
         }
