@@ -284,16 +284,17 @@ public final class AppliedLedger: Sendable {
         if let poison = cachedStatus.withLock({ $0.poison }) { return .failure(poison) }
         let result = Result { () throws(HoldfastError) in
             try openLedger.withLock { (ledger) throws(HoldfastError) in
-                guard var core = ledger?.core else {
+                guard var open = ledger.take() else {
                     throw HoldfastError(code: .closed, message: "The ledger has been closed. Reopen it to continue.")
                 }
-                // `body` changes a copy of the ledger's state. If it throws, the copy is discarded, but a fatal error
-                // (`poison`) is kept.
-                defer { if let poison = core.poison { cachedStatus.withLock { $0.poison = poison.forLedger(path) } } }
-                let value = try body(&core)
-                ledger?.core = core
-                cachedStatus.withLock { $0.highestEpoch = core.epoch.highest }
-                return value
+                defer {
+                    cachedStatus.withLock { status in
+                        status.poison = open.core.poison?.forLedger(path)
+                        status.highestEpoch = open.core.epoch.highest
+                    }
+                    ledger = open
+                }
+                return try body(&open.core)
             }
         }
         return result.mapError { $0.forLedger(path) }

@@ -168,6 +168,20 @@ public struct AppliedSet: Sendable {
         }
     }
 
+    /// The indices of the identities that were not applied, including repeated ones; throws if they cannot be inserted.
+    func unapplied(_ identities: [WriteIdentity]) throws(HoldfastError) -> [Int] {
+        var added: Set<RegionID> = []
+        var indices: [Int] = []
+        for (index, identity) in identities.enumerated() where try !isApplied(identity, index: index) {
+            indices.append(index)
+            if byOrigin[identity.origin] == nil { added.insert(identity.origin) }
+            guard byOrigin.count + added.count <= limits.origins else {
+                throw .tooManyOrigins(limits.origins, index: index)
+            }
+        }
+        return indices
+    }
+
     // MARK: Changing
 
     /// Marks a write as applied.
@@ -193,15 +207,7 @@ public struct AppliedSet: Sendable {
     ///   `invalidConfiguration` when the rows of an origin were not loaded. Nothing has changed then.
     /// - Complexity: One binary search for each identity. Where a new range begins, the ranges after it are moved.
     public mutating func insert(_ identities: [WriteIdentity]) throws(HoldfastError) -> [Int] {
-        var added: Set<RegionID> = []
-        var candidates: [Int] = []
-        for (index, identity) in identities.enumerated() where try !isApplied(identity, index: index) {
-            candidates.append(index)
-            if byOrigin[identity.origin] == nil { added.insert(identity.origin) }
-            guard byOrigin.count + added.count <= limits.origins else {
-                throw .tooManyOrigins(limits.origins, index: index)
-            }
-        }
+        let candidates = try unapplied(identities)
         var new: [Int] = []
         var touched: Set<RegionID> = []
         for index in candidates {

@@ -6,7 +6,8 @@ internal import ReplayStore
 
 /// An open ledger: its file, and its state in memory as of the last commit.
 ///
-/// This is a value type: a transaction changes a copy, which replaces the original only after the commit.
+/// A transaction changes the state in place, because a copy would cost time for each gap in the applied identities. If
+/// it fails, the cache is emptied, and loaded again from the file.
 struct LedgerCore: Sendable {
     static let dataFileName = "ledger.mdb"
 
@@ -52,12 +53,27 @@ struct LedgerCore: Sendable {
         epoch sender: UInt64?,
         _ body: ([OutstandingWrite], inout LedgerState) throws(HoldfastError) -> Value
     ) throws(HoldfastError) -> Value {
+        let storedEpoch = epoch
+        do throws(HoldfastError) {
+            return try runTransaction(writes, epoch: sender, body)
+        } catch {
+            epoch = storedEpoch
+            applied = AppliedSet(origins: [], limits: limits)
+            throw error
+        }
+    }
+
+    private mutating func runTransaction<Value>(
+        _ writes: [OutstandingWrite],
+        epoch sender: UInt64?,
+        _ body: ([OutstandingWrite], inout LedgerState) throws(HoldfastError) -> Value
+    ) throws(HoldfastError) -> Value {
         if let error = openFiles.missingFileError { throw error }
         let lmdb = try engine { () throws(LMDBError) in try environment.beginWrite() }
         try checkNoForeignWriter(lastTransaction: lmdb.number - 1)
         let isHigher = try sender.map { (sender) throws(HoldfastError) in try epoch.admit(sender) } ?? false
         try loadIdentities(for: writes, in: lmdb)
-        let new = try insert(writes)
+        let new = try Self.select(try applied.insert(writes.map(\.identity)), from: writes)
         var state = LedgerState(lmdb, tables.state)
         let value = try body(new, &state)
         try storeIdentities(in: &state)
@@ -84,10 +100,9 @@ struct LedgerCore: Sendable {
         // The caller is about to apply the new writes, so check that the ledger has not been moved or replaced.
         if let error = openFiles.missingFileError { throw error }
         try loadIdentities(for: writes, in: try beginRead())
-        // Mark the writes as applied in a throwaway copy, which finds the new ones without recording them. The rows
-        // that were just loaded stay cached in `self`.
-        var copy = self
-        return try copy.insert(writes)
+        var seen: Set<WriteIdentity> = []
+        let new = try applied.unapplied(writes.map(\.identity)).filter { seen.insert(writes[$0].identity).inserted }
+        return try Self.select(new, from: writes)
     }
 
     private mutating func beginRead() throws(HoldfastError) -> Transaction {
@@ -106,10 +121,11 @@ struct LedgerCore: Sendable {
 
     // MARK: Identities
 
-    /// Marks the writes as applied, and returns the new ones.
-    private mutating func insert(_ writes: [OutstandingWrite]) throws(HoldfastError) -> [OutstandingWrite] {
-        let new = try applied.insert(writes.map(\.identity))
-        if new.count < writes.count { try Self.checkIdentityConflicts(in: writes, new: new) }
+    /// Returns the writes at the indices `new`.
+    private static func select(_ new: [Int], from writes: [OutstandingWrite]) throws(HoldfastError)
+        -> [OutstandingWrite]
+    {
+        if new.count < writes.count { try checkIdentityConflicts(in: writes, new: new) }
         return new.map { writes[$0] }
     }
 
