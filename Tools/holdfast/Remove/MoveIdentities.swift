@@ -19,11 +19,11 @@ struct MoveIdentities {
     private var offsets: (received: UInt64, others: UInt64)
 
     /// `last`: The last entry to move, whose time sets the new identities apart from those of any other history.
-    init(_ source: QueueReader, in store: StoreID, last: QueueEntry?, to target: QueueReader, asNew: Bool) throws {
+    init(_ source: QueueReader, in store: StoreID, last: QueueEntry?, to target: QueueReader, asNew: Bool) {
         // A receipt holds only for one choice of identities.
         sourceName = Self.name(store, source) + (asNew ? " as new" : "")
         targetQueue = target.row.number
-        newOrigin = asNew ? try RegionID("\(store).m\(source.row.number)") : nil
+        newOrigin = asNew ? AssignedOrigin.requeued.origin(in: store, source.row.number) : nil
         offsets = (0, last.map { WriteIdentity.firstSequence(at: $0.enqueuedAt) } ?? 0)
     }
 

@@ -68,7 +68,7 @@ struct MovePlan {
         (scan, self.source, self.target, self.asNew, self.policy) = (sourceScan, source, target, asNew, policy)
         (ids, self.through) = ((own.store, other.store), min(through ?? .max, source.end - 1))
         let last = try sourceScan.firstEntry(in: source, EntrySelection(to: self.through), reversed: true)
-        identities = try MoveIdentities(source, in: own.store, last: last, to: target, asNew: asNew)
+        identities = MoveIdentities(source, in: own.store, last: last, to: target, asNew: asNew)
         let (ages, changes) = try here.withSnapshot { (view) throws(HoldfastError) in
             (try QueueAges(view, queue: source.row.number), view.retainedChanges())
         }

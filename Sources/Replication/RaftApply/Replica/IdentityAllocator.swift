@@ -32,7 +32,7 @@ struct IdentityAllocator: Sendable {
         var name = Array(member.utf8)
         if let rolledBackAt = transaction.lastRollback { name.append(bigEndian: rolledBackAt.milliseconds) }
         if let nonce { name.append(bigEndian: nonce) }
-        origin = RegionID(stringLiteral: "\(transaction.storeID).\(hexadecimal(XXH3.hash64(name.span)))")
+        origin = AssignedOrigin.member.origin(in: transaction.storeID, XXH3.hash64(name.span))
         let last = try transaction.lastSequence(of: origin)
         // Prefer the time, because `last` goes back if the log does, and a number derived from it would then repeat.
         next = max(1, WriteIdentity.firstSequence(at: time))

@@ -25,7 +25,7 @@ package struct WriteAge: Sendable {
 
     /// The age of a write of which only the identity is known, such as an exported one.
     package init(_ identity: WriteIdentity?) {
-        self.identity = identity?.origin.assignedKind == nil ? identity : nil
+        self.identity = identity.flatMap { AssignedOrigin(of: $0.origin) == nil ? $0 : nil }
     }
 
     /// The age of an entry or a dead letter.
@@ -39,7 +39,7 @@ package struct WriteAge: Sendable {
         place = first.isKnown ? first : nil
         let time = acceptedAt
         present = (queue, entry.position)
-        hasProposalTime = entry.write.origin.assignedKind == UInt8(ascii: "x")
+        hasProposalTime = AssignedOrigin(of: entry.write.origin) == .committed
         if hasOrderedTimes, !hasProposalTime { accepted = (time ?? .earliest, time ?? entry.enqueuedAt) }
         timestamp = entry.write.timestamp ?? .latest
         madeBy = entry.write.timestamp ?? time ?? entry.enqueuedAt
@@ -131,7 +131,7 @@ extension Provenance {
     /// The provenance of a write that is not recorded as queued again.
     package init(ofNew write: OutstandingWrite, at position: UInt64, of queue: UInt32, enqueuedAt: Timestamp) {
         // The origin reveals an `--as-new` even where a service of an earlier release has not recorded it.
-        let isNew = write.origin.assignedKind != UInt8(ascii: "m")
+        let isNew = AssignedOrigin(of: write.origin) != .requeued
         self.init(queue: queue, position: position, isFirst: isNew, time: isNew ? enqueuedAt : nil)
     }
 }
@@ -139,14 +139,4 @@ extension Provenance {
 extension Timestamp {
     fileprivate static var earliest: Self { Self(milliseconds: .min) }
     fileprivate static var latest: Self { Self(milliseconds: .max) }
-}
-
-extension RegionID {
-    /// The byte after the UUID and the dot in an origin that a store or the tool has made up; nil for other origins.
-    fileprivate var assignedKind: UInt8? {
-        let (text, dash) = (rawValue, UInt8(ascii: "-"))
-        let bytes = text.utf8.span
-        guard bytes.count > 37, bytes[36] == UInt8(ascii: ".") else { return nil }
-        return bytes[8] == dash && bytes[13] == dash && bytes[18] == dash && bytes[23] == dash ? bytes[37] : nil
-    }
 }

@@ -4,9 +4,8 @@ internal import ReplayFormat
 
 // The store assigns identities to the writes of callers that have no log of their own.
 //
-// Receivers deduplicate by identity, so an identity must never be assigned twice, not even by a copy of the store. The
-// origin consists of the store's UUID and a queue number, which is never reused. The last sequence is already in the
-// table `seen`, so no separate counter is stored.
+// `AssignedOrigin` explains why none is assigned twice. The last sequence is already in the table `seen`, so no separate
+// counter is stored.
 
 extension StoreTransaction {
     /// Returns the append itself if its writes have identities, and otherwise a copy with newly assigned ones.
@@ -36,7 +35,7 @@ extension StoreTransaction {
         guard let oldest = queues.min(by: { $0.row.number < $1.row.number }) else {
             preconditionFailure("an append without a region was not refused")
         }
-        let origin = oldest.ownOrigin ?? RegionID(stringLiteral: "\(storeID).\(oldest.row.number)")
+        let origin = oldest.ownOrigin ?? AssignedOrigin.queue.origin(in: storeID, oldest.row.number)
         oldest.ownOrigin = origin
         let last = try lastNumber(of: origin, in: queues, before: writes.count)
         // The store cannot tell whether it was rolled back to a snapshot or a copy while it was closed, in which case
@@ -73,8 +72,7 @@ extension StoreTransaction {
 
     /// The origin of the committed writes for exactly these queues.
     ///
-    /// Each set of queues has its own origin, so that no region sees gaps for the writes that only others receive. A
-    /// rollback changes the start positions, and with them the origin. ``WriteAge`` recognises it by the letter x.
+    /// Each set of queues has its own origin, so that no region sees gaps for the writes that only others receive.
     private func committedOrigin(of queues: [QueueState], nonce: UInt64?) -> RegionID {
         let numbers = queues.lazy.map(\.row.number)
         if let cached = queues[0].committedOrigin, cached.nonce == nonce, cached.queues.elementsEqual(numbers) {
@@ -86,7 +84,7 @@ extension StoreTransaction {
             bytes.append(bigEndian: queue.row.startPosition)
         }
         if let nonce { bytes.append(bigEndian: nonce) }
-        let origin = RegionID(stringLiteral: "\(storeID).x\(hexadecimal(XXH3.hash64(bytes.span)))")
+        let origin = AssignedOrigin.committed.origin(in: storeID, XXH3.hash64(bytes.span))
         queues[0].committedOrigin = (Array(numbers), nonce, origin)
         return origin
     }

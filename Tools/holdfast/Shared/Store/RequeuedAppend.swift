@@ -9,7 +9,7 @@ final class RequeuedAppend: Sendable {
     /// The origin of writes without an identity for a service that cannot record them, and how many it has numbered.
     ///
     /// Releases up to 1.1.0 recognise an old write by an origin of this form.
-    private let fallback = (origin: RegionID(stringLiteral: "\(StoreID.random()).m0"), count: Lock<UInt64>(0))
+    private let fallback = (origin: AssignedOrigin.requeued.origin(in: .random(), UInt32(0)), count: Lock<UInt64>(0))
 
     /// Sends an `append` request with the given `members`, and returns its response.
     func send(_ writes: ControlMessage.Content, _ members: JSONFields, _ requeue: Requeue, to store: StoreAccess)
