@@ -132,7 +132,7 @@ struct VariedStore {
             cause: LeadCause(by: "test")
         )
         let step = RemovalStep(intent, positions.sorted().map { $0...$0 }, isSelective: action == .move)
-        _ = try await controller.execute(.remove(step))
+        _ = try await controller.commit(.remove(step))
     }
 
     /// Lets entries leave the head of a queue in each possible way.
@@ -141,11 +141,11 @@ struct VariedStore {
         _ = try await controller.drain(region, max: 3)
         for _ in 0..<2 {
             let limits = QueueLimits(entriesMax: try await row(region).entries - 3, overflow: .dropOldest)
-            _ = try await controller.execute(.setLimits(region, limits))
-            _ = try await controller.execute(.dropExcess(region))
+            _ = try await controller.commit(.setLimits(region, limits))
+            _ = try await controller.commit(.dropExcess(region))
         }
-        _ = try await controller.execute(.setLimits(region, .unlimited))
-        _ = try await controller.execute(.clearResync(region))
+        _ = try await controller.commit(.setLimits(region, .unlimited))
+        _ = try await controller.commit(.clearResync(region))
         let row = try await row(region)
         let head = row.headPosition
         let rejected = ParkedEntries(
@@ -155,16 +155,16 @@ struct VariedStore {
             attempts: 1,
             reason: "rejected"
         )
-        _ = try await controller.execute(.park(region, rejected))
+        _ = try await controller.commit(.park(region, rejected))
         try await controller.retryDeadLetters(region, .positions([head]))
     }
 
     private mutating func writeAhead() async throws {
-        _ = try await controller.execute(.wal(.start(nonce: 1)))
+        _ = try await controller.commit(.wal(.start(nonce: 1)))
         let log = try #require(try await controller.store.read { (view) throws(HoldfastError) in try view.wal() }).id
         var cursor = DatabaseCursor(deployment: 7, log: log, position: WALPosition(index: 5, tag: 6))
-        for region in Self.regions { _ = try await controller.execute(.wal(.claimed(region, log: log, cursor))) }
-        _ = try await controller.execute(.wal(.verify))
+        for region in Self.regions { _ = try await controller.commit(.wal(.claimed(region, log: log, cursor))) }
+        _ = try await controller.commit(.wal(.verify))
         for number in 0..<30 {
             let entry = WALEntry(.put("key", "\(number)"), request: "\(number)", origin: "us", after: cursor, at: 1)
             let append = WALCommand.Append(

@@ -45,7 +45,7 @@ import Testing
             return (0..<600).first { schedule.isDue(state, in: situation, isLeading: isLeading, now: 1000 * $0) }
         }
         try await controller.checkDigest()
-        _ = try await controller.execute(.observe([]))
+        _ = try await controller.commit(.observe([]))
         #expect(delay(cluster[0].replica.stateMachine.holder.published) == nil)
         // The comparison after the election may cover the first write.
         var state = cluster[0].replica.stateMachine.holder.published

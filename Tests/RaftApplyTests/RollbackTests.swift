@@ -55,7 +55,7 @@ import Testing
             for command in commands
                 + Removal.Action.allCases.map({ .remove($0, [first, last], of: "eu", queue: queue) })
             {
-                do throws(HoldfastError) { _ = try await controller.execute(command) } catch {
+                do throws(HoldfastError) { _ = try await controller.commit(command) } catch {
                     #expect(error.code == .positionOutOfRange)
                 }
                 #expect(try await cluster.entries.map(\.write.sequence) == Array(1...5) + (11...20), "\(command)")
@@ -162,9 +162,9 @@ import Testing
         try await cluster.append(1...12)
         let queue = try #require(try await controller.statistics().first { $0.region == "eu" }?.queue)
         try await controller.acknowledge("eu", through: 1)
-        _ = try await controller.execute(.remove(.move, [2], of: "eu", queue: queue))
-        _ = try await controller.execute(.remove(.park, [3, 5, 6, 10], of: "eu", queue: queue))
-        _ = try await controller.execute(.remove(.drop, [8], of: "eu", queue: queue))
+        _ = try await controller.commit(.remove(.move, [2], of: "eu", queue: queue))
+        _ = try await controller.commit(.remove(.park, [3, 5, 6, 10], of: "eu", queue: queue))
+        _ = try await controller.commit(.remove(.drop, [8], of: "eu", queue: queue))
         try await controller.dropDeadLetters("eu", .positions([6]))
         // Writes 3 and 10 have the same key, so the retried one is older than that dead letter, despite its position.
         try await controller.retryDeadLetters("eu", .positions([3]))
@@ -246,7 +246,7 @@ import Testing
 
     @Test("a write-ahead log must be reset after a rollback") func writeAheadLog() async throws {
         let cluster = try await RollbackCluster()
-        _ = try await cluster.controller.execute(.wal(.start(nonce: 1)))
+        _ = try await cluster.controller.commit(.wal(.start(nonce: 1)))
         try cluster.restore(try cluster.copy(try cluster.backUp()))
         let wal = try await cluster.controller.target.read { (view) throws(HoldfastError) in try view.wal() }
         #expect(wal?.isStale == true)

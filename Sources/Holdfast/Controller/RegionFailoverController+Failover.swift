@@ -1,4 +1,3 @@
-internal import Logging
 public import RegionFailover
 public import ReplayFormat
 public import ReplayStore
@@ -29,7 +28,7 @@ extension RegionFailoverController {
         // Wake the region's replay before storing the heartbeat: the region is reachable even if its new state cannot
         // be stored, for example on a full disk.
         store.heartbeats.wake(region)
-        return isNoted ? [] : try await execute(FailoverCommand.heartbeat(region).with(context)).events
+        return isNoted ? [] : try await commit(FailoverCommand.heartbeat(region).with(context)).events
     }
 
     /// Counts a delivery to a region as its heartbeat.
@@ -73,12 +72,13 @@ extension RegionFailoverController {
 
     private func tickOnce() async throws(HoldfastError) -> [FailoverEvent] {
         try store.checkUsable()
-        let expired = try await pollQueues() + finishOverdueChange()
+        let target = LocalQueues(self)
+        let expired = try await pollQueues() + target.finishOverdueChange()
         let interval = configuration.suspectAfterMilliseconds / 4
         let clock = clock
         let isDue = failover.millisecondsSinceStored(now: clock.now) >= max(1, interval)
         if !isDue, try failover.tickInMemory() { return expired }
-        let skipped = LocalQueues(self).regionsWithoutLeaseRequests
+        let skipped = target.regionsWithoutLeaseRequests
         let outcome = try await store.transact { (transaction) throws(HoldfastError) in
             // Force a commit even if nothing else changes, so that the store records how long each region has been
             // silent.
@@ -91,23 +91,7 @@ extension RegionFailoverController {
             return outcome
         }
         // If this tick has begun a failover, `finishOverdueChange` sees it now, which starts the wait for the leases.
-        return expired + report(outcome, by: LeadCause.detector.caller).events + (try await finishOverdueChange())
-    }
-
-    /// Completes or aborts an overdue change of primary, and returns the events of the promotion, if any.
-    func finishOverdueChange() async throws(HoldfastError) -> [FailoverEvent] {
-        guard let step = leases.overdueStep(failover.committed, now: now) else { return [] }
-        do throws(HoldfastError) {
-            let command = try await LocalQueues(self).avoidingSkippedSuccessor(step).caused(
-                by: .detector,
-                version: FailoverCommand.versionMax
-            )
-            return try await execute(command, by: LeadCause.detector.caller).events
-        } catch {
-            // `illegalTransition` means that another task has already completed or aborted the change of primary.
-            guard error.code == .illegalTransition else { throw error }
-            return []
-        }
+        return expired + report(outcome, by: .detector).events + (try await target.finishOverdueChange())
     }
 
     /// Updates the gauges of the queues, and drops entries that are too old.
@@ -225,7 +209,7 @@ extension RegionFailoverController: DeploymentController {
         force: Bool = false,
         ifEpoch: UInt64? = nil
     ) async throws(HoldfastError) -> [FailoverEvent] {
-        try await execute(.readmit(region, maximumPending: maximumPending, force: force, ifEpoch: ifEpoch)).events
+        try await commit(.readmit(region, maximumPending: maximumPending, force: force, ifEpoch: ifEpoch)).events
     }
 
     @discardableResult
@@ -235,7 +219,7 @@ extension RegionFailoverController: DeploymentController {
         force: Bool = false,
         ifEpoch: UInt64? = nil
     ) async throws(HoldfastError) -> [FailoverEvent] {
-        try await execute(.configure(new, limits: limits, force: force, ifEpoch: ifEpoch)).events
+        try await commit(.configure(new, limits: limits, force: force, ifEpoch: ifEpoch)).events
     }
 
     @discardableResult
@@ -244,17 +228,17 @@ extension RegionFailoverController: DeploymentController {
         reason: String = "",
         until: Timestamp? = nil
     ) async throws(HoldfastError) -> [FailoverEvent] {
-        try await execute(.pause(region, reason: reason, until: until)).events
+        try await commit(.pause(region, reason: reason, until: until)).events
     }
 
     @discardableResult
     public func resume(_ region: RegionID) async throws(HoldfastError) -> [FailoverEvent] {
-        try await execute(.resume(region, until: nil)).events
+        try await commit(.resume(region, until: nil)).events
     }
 
     @discardableResult
     public func clearResync(_ region: RegionID) async throws(HoldfastError) -> [FailoverEvent] {
-        try await execute(.clearResync(region)).events
+        try await commit(.clearResync(region)).events
     }
 
     @discardableResult
@@ -264,16 +248,15 @@ extension RegionFailoverController: DeploymentController {
         ifEpoch: UInt64? = nil
     ) async throws(HoldfastError) -> AcknowledgeReceipt {
         try store.checkClaim(region)
-        return try await execute(.acknowledge(region, through: position, batch: nil, ifEpoch: ifEpoch)).acknowledged
+        return try await commit(.acknowledge(region, through: position, batch: nil, ifEpoch: ifEpoch)).acknowledged
     }
 }
 
 extension RegionFailoverController {
     /// Executes a command in a transaction of its own.
     ///
-    /// `puts` lists the maximum sizes of the large values that the command writes, in bytes. `caller` is the origin of
-    /// the command, for the log.
-    func execute(_ command: FailoverCommand, adding puts: [Int] = [], by caller: String = "a call")
+    /// `puts` lists the maximum sizes of the large values that the command writes, in bytes.
+    func commit(_ command: FailoverCommand, adding puts: [Int] = [], by requester: Requester = .call)
         async throws(HoldfastError) -> FailoverOutcome
     {
         let clock = clock
@@ -281,16 +264,12 @@ extension RegionFailoverController {
             try await store.transact(adding: puts) { (transaction) throws(HoldfastError) in
                 try command.execute(in: &transaction, now: clock.now)
             },
-            by: caller
+            by: requester
         )
     }
 
-    private func report(_ outcome: FailoverOutcome, by caller: String) -> FailoverOutcome {
-        for event in outcome.events { store.options.logger.logPrimaryChange(event, by: caller) }
-        if let event = outcome.events.first(where: { $0.lead != nil }) {
-            consumers.countFailover(event, isAutomatic: caller == LeadCause.detector.caller)
-            leases.promotions.wakeAll()
-        }
+    private func report(_ outcome: FailoverOutcome, by requester: Requester) -> FailoverOutcome {
+        if primaryChanges.record(outcome, by: requester) { leases.promotions.wakeAll() }
         return outcome
     }
 }

@@ -26,7 +26,7 @@ extension RegionFailoverController {
     func setLimits(_ limits: QueueLimits, for region: RegionID, _ context: FailoverCommand.Context)
         async throws(HoldfastError)
     {
-        _ = try await execute(FailoverCommand.setLimits(region, limits).with(context))
+        _ = try await commit(FailoverCommand.setLimits(region, limits).with(context))
         if store.spaceRefusal != nil { try await dropExcess(for: region) }
     }
 
@@ -39,7 +39,7 @@ extension RegionFailoverController {
     /// - Throws: ``HoldfastError``, with `unknownRegion`, `closed`, `poisoned` or `ioFailed`.
     @discardableResult
     public func dropExcess(for region: RegionID) async throws(HoldfastError) -> UInt64 {
-        try await execute(.dropExcess(region)).processed.count
+        try await commit(.dropExcess(region)).processed.count
     }
 
     /// Estimates what the next append would drop if a region's queue had these limits; changes nothing.
@@ -92,7 +92,7 @@ extension RegionFailoverController {
     }
 
     func setTotalLimits(_ limits: TotalLimits, _ context: FailoverCommand.Context) async throws(HoldfastError) {
-        _ = try await execute(FailoverCommand.setTotalLimits(limits).with(context))
+        _ = try await commit(FailoverCommand.setTotalLimits(limits).with(context))
         guard store.spaceRefusal != nil else { return }
         // The disk is full, so enforce the new limits now. Trim the largest queue first, so that the other queues lose
         // entries only if that is not enough.

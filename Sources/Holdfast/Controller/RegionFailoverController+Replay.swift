@@ -18,7 +18,7 @@ extension RegionFailoverController {
     ///
     /// - Throws: ``HoldfastError``, with `unknownRegion`, `closed`, `poisoned` or `ioFailed`.
     public func setReplaySettings(_ settings: ReplaySettings, for region: RegionID) async throws(HoldfastError) {
-        _ = try await execute(.setReplaySettings(region, settings))
+        _ = try await commit(.setReplaySettings(region, settings))
     }
 
     // MARK: Dead letters
@@ -101,7 +101,7 @@ extension RegionFailoverController {
         async throws(HoldfastError) -> UInt64
     {
         try await resolveDeadLetters(region) { (end) async throws(HoldfastError) in
-            try await execute(FailoverCommand.dropDead(region, selection, below: end).with(context)).processed
+            try await commit(FailoverCommand.dropDead(region, selection, below: end).with(context)).processed
         }
     }
 

@@ -22,6 +22,7 @@ public final class RegionFailoverController: Sendable {
     let backpressure: AppendBackpressure
     let gauges: StoreGauges
     let consumers = ConsumerRegistry()
+    let primaryChanges: PrimaryChanges
     let shutdownRefCount = ShutdownRefCount()
     let leases: LeaseTracker
     private let server = Lock<ControlServer?>(nil)
@@ -29,6 +30,7 @@ public final class RegionFailoverController: Sendable {
 
     private init(_ store: ReplayStore, _ failover: FailoverState, _ clock: ControllerClock) {
         self.store = store
+        primaryChanges = PrimaryChanges(store.options.logger)
         self.failover = failover
         self.clock = clock
         backpressure = AppendBackpressure(store: store, time: clock.source)

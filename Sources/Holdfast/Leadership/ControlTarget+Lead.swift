@@ -27,9 +27,9 @@ extension ControlTarget {
         // response is correct without them, and the next request retries them.
         _ = try? await perform(.heartbeat(region), adding: [])
         if let step = leases.confirmation(by: request, try localMachine()) {
-            _ = try? await execute(step, by: "a lease request")
+            _ = try? await commit(step, by: .call)
         }
-        await finishOverdueChange()
+        _ = try? await finishOverdueChange()
         // Refusing a lease is safe even from stale state. Granting one needs a linearisable read, because a change of
         // primary may have been committed that this replica has not applied yet.
         let known = try localMachine()
@@ -37,6 +37,22 @@ extension ControlTarget {
         if lease.validMilliseconds > 0, lease.lead.epoch > 1 { lease.backlog = try await backlog(of: lease.lead) }
         leases.recordResponse(lease)
         return lease
+    }
+
+    /// Completes or aborts a change of primary that is automatic, or whose caller has gone away.
+    ///
+    /// - Returns: The events of the promotion, if there was one.
+    package func finishOverdueChange() async throws(HoldfastError) -> [FailoverEvent] {
+        guard let machine, let step = leases.overdueStep(machine, now: now) else { return [] }
+        let requester: Requester = leases.isFailoverAutomatic(machine) ? .detector : .absentCaller
+        do throws(HoldfastError) {
+            let command = try await avoidingSkippedSuccessor(step).caused(by: .detector, version: commandVersion)
+            return try await commit(command, by: requester).events
+        } catch {
+            // `illegalTransition` means that another task has already completed or aborted the change of primary.
+            guard error.code == .illegalTransition else { throw error }
+            return []
+        }
     }
 
     /// The number of entries queued for the primary, if the oldest was queued before its promotion; otherwise nil.

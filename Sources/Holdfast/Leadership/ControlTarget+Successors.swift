@@ -44,7 +44,7 @@ extension ControlTarget {
     ///
     /// The command that completes a failover chooses from the replicated state, which does not have the lease requests.
     /// So the failover is aborted, or replaced by one that names its successor and waits for the leases again.
-    package func avoidingSkippedSuccessor(_ step: FailoverCommand) async throws(HoldfastError) -> FailoverCommand {
+    func avoidingSkippedSuccessor(_ step: FailoverCommand) async throws(HoldfastError) -> FailoverCommand {
         let skipped = regionsWithoutLeaseRequests
         guard let machine, let pending = machine.leases.closing, leases.isFailoverAutomatic(machine) else {
             return step

@@ -36,9 +36,7 @@ package struct LeadChange {
     /// The clock for polling and for giving up; the wait for the leases uses only the controller's own.
     private var time: any TimeSource { target.source.polling }
 
-    private var caller: String {
-        cause.map { $0.caller + ($0.reason.isEmpty ? "" : ", because: \($0.reason)") } ?? "a call"
-    }
+    private var requester: Requester { cause.map(Requester.client) ?? .call }
 
     /// Runs a `switchover`, `demoteAndPromote` or `replacePrimary` command to completion.
     package consuming func run(_ command: FailoverCommand, within: Int64 = withinMilliseconds)
@@ -156,7 +154,7 @@ package struct LeadChange {
         } catch {
             // Abort the switchover in a new task, because this task may be cancelled. If the abort fails too, the
             // controller aborts the switchover at its deadline.
-            await Task { [target, caller] in _ = try? await target.execute(.closing(.withdraw(number)), by: caller) }
+            await Task { [target] in _ = try? await target.commit(.closing(.withdraw(number)), by: .call) }
                 .value
             throw error
         }
@@ -237,7 +235,7 @@ package struct LeadChange {
     }
 
     private func execute(command: FailoverCommand) async throws(HoldfastError) -> FailoverOutcome {
-        try await target.execute(command.caused(by: cause, version: target.commandVersion), by: caller)
+        try await target.commit(command.caused(by: cause, version: target.commandVersion), by: requester)
     }
 
     /// Records in a promotion for how many milliseconds no leases were granted, counted from `start`.

@@ -3,8 +3,6 @@ package import RegionFailover
 internal import ReplayStore
 
 /// Tracks the consumers of a controller's queues: its own replays, and the clients of its control socket.
-///
-/// It also counts the changes of primary that this process has made.
 package final class ConsumerRegistry: Sendable {
     fileprivate struct Use: Hashable {
         let region: RegionID
@@ -14,21 +12,10 @@ package final class ConsumerRegistry: Sendable {
     private let statuses = Lock<[RegionID: Lock<ReplayStatus>]>([:])
     fileprivate let uses = Lock<Set<Use>>([])
 
-    private let failovers = Lock<[FailoverReason: UInt64]>([:])
-
     /// Connects the replays for the comparison of rows.
     let samples = SampleExchange()
 
     package init() {}
-
-    /// Counts a change of the acting primary that this process has made.
-    package func countFailover(_ event: FailoverEvent, isAutomatic: Bool) {
-        var reason: FailoverReason = isAutomatic ? .automatic : .demanded
-        if case .switchedOver = event.kind { reason = .switchover }
-        failovers.withLock { $0[reason, default: 0] += 1 }
-    }
-
-    package func failovers(_ reason: FailoverReason) -> UInt64 { failovers.withLock { $0[reason, default: 0] } }
 
     /// The status of the replay that sends to a region; nil if none does.
     func status(of region: RegionID) -> ReplayStatus? { statuses.withLock { $0[region] }?.withLock { $0 } }
@@ -64,16 +51,6 @@ package final class ConsumerRegistry: Sendable {
         }
         return ConsumerClaim(self, use, signal)
     }
-}
-
-/// Why the acting primary has changed.
-package enum FailoverReason: String, CaseIterable, Sendable {
-    /// The failure detector has replaced a silent primary.
-    case automatic
-    /// A client has asked for a failover.
-    case demanded
-    /// A client has asked for a switchover.
-    case switchover
 }
 
 /// A control-socket client's exclusive right to replay or to drain a queue, which lasts until this object is released.

@@ -23,7 +23,7 @@ extension ReplayLoop {
             reason: reason
         )
         let rowBytes = entries.map { DeadRow.bytesMax(rawBytes: $0.write.rawBytes) }
-        let count = try await queues.execute(.park(region, parking), adding: rowBytes).processed.count
+        let count = try await queues.commit(.park(region, parking), adding: rowBytes, by: .replay).processed.count
         if count > 0 { replay.log(.error, "Entries were parked as dead letters", at: first.position, reason, count) }
         return count
     }

@@ -50,7 +50,7 @@ extension ReplayLoop {
             replay.log(.error, "The replay is paused: an entry reached the attempt limit", at: batch.first, reason)
             try await recordAttempts(counted, of: batch)
             let why = "position \(batch.first) was refused \(counted) times: \(reason)"
-            try await queues.execute(.pause(region, reason: why, until: nil))
+            try await queues.commit(.pause(region, reason: why, until: nil))
         case .park, .parkKey:
             // Pause the replay, if that is due, before parking the entry, so that a crash between the two steps cannot
             // skip the pause.
@@ -62,7 +62,7 @@ extension ReplayLoop {
 
     private func recordAttempts(_ attempts: UInt32, of batch: ReplayBatch) async throws(HoldfastError) {
         let place = FailoverCommand.QueuePlace(queue: batch.queue, position: batch.first)
-        try await queues.execute(.setAttempts(region, at: place, attempts))
+        try await queues.commit(.setAttempts(region, at: place, attempts))
     }
 
     /// The circuit breaker's threshold: after this many consecutive dead letters, the region is presumed at fault.
@@ -97,7 +97,7 @@ extension ReplayLoop {
             + "all others wait. Once the region works, queue them again with 'holdfast dlq retry STORE --region "
             + "\(region) --all', then resume. If the writes are at fault, resume: up to \(most * 10) in a row are "
             + "parked then. The region said: \(reason)"
-        try await queues.execute(.pause(region, reason: why, until: nil))
+        try await queues.commit(.pause(region, reason: why, until: nil))
     }
 
     /// The number of entries directly before `position` that were rejected and became dead letters, with no delivered

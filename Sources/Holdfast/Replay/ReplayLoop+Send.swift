@@ -41,7 +41,7 @@ extension ReplayLoop {
             replay.status.withLock { $0.lastError = reason }
             replay.metrics.countFailure()
             replay.log(.error, "The replay is paused: the region's address is wrong", at: batch.first, reason)
-            try await queues.execute(.pause(region, reason: reason, until: nil))
+            try await queues.commit(.pause(region, reason: reason, until: nil))
         case .refused(let reason):
             attempts += 1
             try await handleRejection(of: batch, reason: reason)
@@ -82,7 +82,7 @@ extension ReplayLoop {
     func acknowledge(_ batch: ReplayBatch) async throws(HoldfastError) {
         while true {
             do throws(HoldfastError) {
-                try await queues.execute(.acknowledge(region, through: batch.through, batch: batch.sent, ifEpoch: nil))
+                try await queues.commit(.acknowledge(region, through: batch.through, batch: batch.sent, ifEpoch: nil))
                 return
             } catch {
                 switch error.code {

@@ -117,7 +117,7 @@ final class ReplayLoop {
         guard let until = snapshot.row.pausedUntil else { return await replay.waitForChange(after: snapshot.version) }
         let left = until.milliseconds(since: queues.now)
         guard left <= 0 else { return await replay.sleep(left) }
-        try await queues.execute(.resume(region, until: until))
+        try await queues.commit(.resume(region, until: until))
         replay.log(.notice, "The pause of the replay has ended")
     }
 

@@ -51,10 +51,11 @@ package protocol ReplayQueues: Sendable {
     /// meanwhile.
     func withStoreReleased<Value: Sendable>(_ part: ReplayPart, _ body: () async -> Value) async -> Value
 
-    /// Executes a command that changes a queue, such as an acknowledgement or a pause.
+    /// Executes a command in one transaction, and records a change of the primary that results from it.
     ///
     /// `puts`: The maximum size in bytes of each large value that the command writes, for the check of free disk space.
-    func execute(_ command: FailoverCommand, adding puts: [Int]) async throws(HoldfastError) -> FailoverOutcome
+    func commit(_ command: FailoverCommand, adding puts: [Int], by requester: Requester) async throws(HoldfastError)
+        -> FailoverOutcome
 
     /// Counts a delivery to a region, or its response to a probe, as its heartbeat.
     func recordHeartbeat(from region: RegionID) async
@@ -101,15 +102,18 @@ extension ReplayQueues {
         await body()
     }
 
+    /// Commits a command that writes no large value.
     @discardableResult
-    func execute(_ command: FailoverCommand) async throws(HoldfastError) -> FailoverOutcome {
-        try await execute(command, adding: [])
+    package func commit(_ command: FailoverCommand, by requester: Requester = .replay) async throws(HoldfastError)
+        -> FailoverOutcome
+    {
+        try await commit(command, adding: [], by: requester)
     }
 
     /// Acknowledges a batch for a consumer that has claimed its queue with the number `claim`.
     package func acknowledge(_ batch: ReplayBatch, claim: UInt64) async throws(HoldfastError) -> AcknowledgeReceipt {
         try ownStore?.checkClaim(batch.region, claim)
-        let outcome = try await execute(
+        let outcome = try await commit(
             .acknowledge(batch.region, through: batch.through, batch: batch.sent, ifEpoch: nil)
         )
         guard case .acknowledged(let receipt) = outcome else { throw FailoverOutcome.wrong }
@@ -149,13 +153,10 @@ package struct LocalQueues: StoreQueues {
     package func begin() { controller.shutdownRefCount.retain() }
     package func end() async { if controller.shutdownRefCount.release() { await controller.close() } }
 
-    package func execute(
-        _ command: FailoverCommand,
-        adding puts: [Int]
-    ) async throws(HoldfastError) -> FailoverOutcome {
-        // With write-ahead replication, a database's response can trigger a failover, which is then logged as decided
-        // by the write-ahead log.
-        try await controller.execute(command, adding: puts, by: "the write-ahead log")
+    package func commit(_ command: FailoverCommand, adding puts: [Int], by requester: Requester)
+        async throws(HoldfastError) -> FailoverOutcome
+    {
+        try await controller.commit(command, adding: puts, by: requester)
     }
 
     package func recordHeartbeat(from region: RegionID) async {

@@ -92,7 +92,7 @@ extension ReplicatedController {
         var left = selection.parts[...]
         return try await StoreTransaction.Processed.processAllBatches { () async throws(HoldfastError) in
             guard let part = left.first else { return StoreTransaction.Processed(count: 0, isLast: true) }
-            let processed = try await execute(command(part, queue.nextPosition)).processed
+            let processed = try await commit(command(part, queue.nextPosition)).processed
             if processed.isLast { left.removeFirst() }
             return StoreTransaction.Processed(count: processed.count, isLast: left.isEmpty)
         }

@@ -74,7 +74,7 @@ extension ReplicatedController: DeploymentController {
         force: Bool = false,
         ifEpoch: UInt64? = nil
     ) async throws(HoldfastError) -> [FailoverEvent] {
-        try await execute(.readmit(region, maximumPending: maximumPending, force: force, ifEpoch: ifEpoch)).events
+        try await commit(.readmit(region, maximumPending: maximumPending, force: force, ifEpoch: ifEpoch)).events
     }
 
     @discardableResult
@@ -88,8 +88,8 @@ extension ReplicatedController: DeploymentController {
         // The encoded command has no field for `firstPrimary`, so pass it as `local`, which a replicated deployment
         // uses only to choose its first primary.
         configuration.local = configuration.firstPrimary ?? configuration.local
-        try await prepare(for: configuration)
-        return try await execute(.configure(configuration, limits: limits, force: force, ifEpoch: ifEpoch)).events
+        try await raiseVersionIfUnconfigured()
+        return try await commit(.configure(configuration, limits: limits, force: force, ifEpoch: ifEpoch)).events
     }
 
     @discardableResult
@@ -98,17 +98,17 @@ extension ReplicatedController: DeploymentController {
         reason: String = "",
         until: Timestamp? = nil
     ) async throws(HoldfastError) -> [FailoverEvent] {
-        try await execute(.pause(region, reason: reason, until: until)).events
+        try await commit(.pause(region, reason: reason, until: until)).events
     }
 
     @discardableResult
     public func resume(_ region: RegionID) async throws(HoldfastError) -> [FailoverEvent] {
-        try await execute(.resume(region, until: nil)).events
+        try await commit(.resume(region, until: nil)).events
     }
 
     @discardableResult
     public func clearResync(_ region: RegionID) async throws(HoldfastError) -> [FailoverEvent] {
-        try await execute(.clearResync(region)).events
+        try await commit(.clearResync(region)).events
     }
 
     @discardableResult

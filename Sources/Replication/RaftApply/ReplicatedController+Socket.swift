@@ -25,13 +25,12 @@ extension ReplicatedController {
         await server.close()
     }
 
-    /// This controller as the target of a server's requests, with logging and counting of changes of the primary.
+    /// This controller as the target of a server's requests.
     package var target: any ControlTarget { target(metrics: nil) }
 
     /// Such a target that also answers the request `metrics`.
     package func target(metrics: MetricsSource?) -> any ControlTarget {
         var queues = ReplicatedQueues(self)
-        queues.promoted = { _ in }
         queues.metrics = metrics
         return queues
     }

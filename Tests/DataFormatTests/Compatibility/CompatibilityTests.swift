@@ -62,7 +62,7 @@ private enum Kept {
         let controller = try await RegionFailoverController.open(at: path, options: .testing())
         // Opening withdraws the handover that was under way, since its caller has ended.
         #expect(controller.configuration.leaseMilliseconds == 2000 && controller.closing == nil)
-        _ = try await controller.execute(.closing(.handover(to: "ap", withinMilliseconds: 5000, ifEpoch: 1)))
+        _ = try await controller.commit(.closing(.handover(to: "ap", withinMilliseconds: 5000, ifEpoch: 1)))
         #expect(controller.closing?.number == 2)
         await controller.close()
     }

@@ -237,12 +237,12 @@ struct FixtureMaker {
         let controller = try await create("removed")
         for start in [1, 21] as [UInt64] { try await controller.append(writes(start...(start + 19)), to: "eu") }
         let queue = try await controller.store.statistics(of: "eu").queue
-        _ = try await controller.execute(.remove(.move, [2], of: "eu", queue: queue))
-        _ = try await controller.execute(.remove(.drop, [5, 20, 21, 40], of: "eu", queue: queue))
-        _ = try await controller.execute(.remove(.park, [9, 12, 30], of: "eu", queue: queue))
+        _ = try await controller.commit(.remove(.move, [2], of: "eu", queue: queue))
+        _ = try await controller.commit(.remove(.drop, [5, 20, 21, 40], of: "eu", queue: queue))
+        _ = try await controller.commit(.remove(.park, [9, 12, 30], of: "eu", queue: queue))
         _ = try await controller.retryDeadLetters("eu", .positions([9]))
         _ = try await controller.dropDeadLetters("eu", .positions([12]))
-        _ = try await controller.execute(.remove(.drop, [41], of: "eu", queue: queue))
+        _ = try await controller.commit(.remove(.drop, [41], of: "eu", queue: queue))
         await controller.close()
         try keep("removed", directory.appending("removed"))
     }
@@ -267,8 +267,8 @@ struct FixtureMaker {
             target: "us",
             cause: LeadCause(by: "a test")
         )
-        _ = try await controller.execute(.remove(RemovalStep(intent, [2...3], isSelective: true)))
-        _ = try await controller.execute(.remove(.park, [1], of: "eu", queue: source))
+        _ = try await controller.commit(.remove(RemovalStep(intent, [2...3], isSelective: true)))
+        _ = try await controller.commit(.remove(.park, [1], of: "eu", queue: source))
         _ = try await controller.retryDeadLetters("eu", .all)
         await controller.close()
         try keep("requeued", directory.appending("requeued"))
@@ -376,7 +376,7 @@ struct FixtureMaker {
         configuration.leaseMilliseconds = 2000
         let controller = try await create("leases", configuration)
         try await controller.append(writes(1...3), to: "eu")
-        _ = try await controller.execute(.closing(.handover(to: "eu", withinMilliseconds: 5000, ifEpoch: 1)))
+        _ = try await controller.commit(.closing(.handover(to: "eu", withinMilliseconds: 5000, ifEpoch: 1)))
         await controller.close()
         try keep("leases", directory.appending("leases"))
         let restored = directory.appending("restored")
@@ -390,11 +390,11 @@ struct FixtureMaker {
         let queues = LocalQueues(controller)
         try await queues.append(fromOutbox: [Self.write(2, origin: "eu")], to: ["us"])
         try await controller.acknowledge("us", through: 1)
-        _ = try await controller.execute(.wal(.start(nonce: 1)))
+        _ = try await controller.commit(.wal(.start(nonce: 1)))
         let log = try #require(try await queues.read { (view) throws(HoldfastError) in try view.wal() }).id
         let cursor = DatabaseCursor(deployment: 7, log: log, position: WALPosition(index: 5, tag: 6))
         for region in Self.regions {
-            _ = try await controller.execute(
+            _ = try await controller.commit(
                 .wal(.claimed(region, log: log, region == "sa" ? DatabaseCursor(log: log) : cursor))
             )
         }
@@ -417,7 +417,7 @@ struct FixtureMaker {
         await controller.close()
         try keep("wal", directory.appending("wal"))
         let reopened = try await open("wal")
-        _ = try await reopened.execute(.wal(.compared(WALTargets.findings)))
+        _ = try await reopened.commit(.wal(.compared(WALTargets.findings)))
         await reopened.close()
         try keep("wal-compared", directory.appending("wal"))
     }

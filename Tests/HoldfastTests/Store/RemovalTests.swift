@@ -125,7 +125,7 @@ private struct QueueModel {
             )
             let estimate = try await controller.store.dropEstimates(now: controller.now)["eu"]
             #expect(estimate == DropEstimate(entries: 6, positions: positions[0]...positions[5]))
-            _ = try await controller.execute(.dropExcess("eu"))
+            _ = try await controller.commit(.dropExcess("eu"))
             try await controller.setLimits(.unlimited, for: "eu")
             model.take(positions.prefix(6), as: .dropped)
         default:

@@ -30,7 +30,7 @@ import Testing
         let parked = Array(stride(from: 2, through: 5000 as UInt64, by: 2))
         for start in stride(from: 0, to: parked.count, by: RemovalStep.rangesMax) {
             let part = Array(parked[start...].prefix(RemovalStep.rangesMax))
-            _ = try await controller.execute(.remove(.park, part, of: "eu", queue: queue))
+            _ = try await controller.commit(.remove(.park, part, of: "eu", queue: queue))
         }
         _ = try await controller.retryDeadLetters("eu", .all)
         var places: [UInt64?] = []
@@ -38,7 +38,7 @@ import Testing
         #expect(Array(places.suffix(parked.count)) == parked)
         #expect(try await rowCount(controller) > 1)
 
-        _ = try await controller.execute(.remove(.park, [6000], of: "eu", queue: queue))
+        _ = try await controller.commit(.remove(.park, [6000], of: "eu", queue: queue))
         try await controller.acknowledge("eu", through: 7500)
         #expect(try await rowCount(controller) == 1)
         _ = try await controller.retryDeadLetters("eu", .all)

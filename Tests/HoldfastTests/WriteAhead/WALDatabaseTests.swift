@@ -99,7 +99,7 @@ import Testing
             configuration: FailoverConfiguration(local: "us", regions: ["us", "eu"], suspectAfterMilliseconds: 1000),
             options: .small
         )
-        _ = try await controller.execute(.wal(.start(nonce: 1)))
+        _ = try await controller.commit(.wal(.start(nonce: 1)))
         let broken = ReplicatedDatabase.Backend(connection: { _ in throw WALRegion.Injected() }, apply: { _ in nil })
         let sink = try WALRegion("eu", at: directory.appending("eu")) { _ in [] }
         sink.faults.withLock { $0.isUnreachable = true }

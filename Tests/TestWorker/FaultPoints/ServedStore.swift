@@ -81,7 +81,7 @@ enum ServedStore {
             attempts: 1,
             reason: "refused"
         )
-        _ = try await LocalQueues(controller).execute(.park(region, entries), adding: [])
+        _ = try await LocalQueues(controller).commit(.park(region, entries))
     }
 
     /// Repeats a change until the process is killed at a named step.

@@ -229,10 +229,9 @@ extension TransientStore {
         await signal.wait(for: region, after: version, atMost: Self.readMilliseconds, by: source)
     }
 
-    func execute(
-        _ command: FailoverCommand,
-        adding puts: [Int]
-    ) async throws(HoldfastError) -> FailoverOutcome {
+    func commit(_ command: FailoverCommand, adding puts: [Int], by requester: Requester) async throws(HoldfastError)
+        -> FailoverOutcome
+    {
         defer { signal.wakeAll() }
         return try await openIfNeeded().execute(command, ["rowBytes": puts.isEmpty ? nil : puts])
     }

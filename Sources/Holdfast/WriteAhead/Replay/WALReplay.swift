@@ -134,7 +134,7 @@ struct WALReplay {
     private func claimDatabase(for wal: WALState, _ snapshot: Snapshot) async throws(HoldfastError) {
         guard !wal.isStale else {
             replay.log(.notice, "The store was restored, so its write-ahead log is reset")
-            try await queues.execute(.wal(.reset(ifLog: wal.id, nonce: .random(in: 0 ... .max))))
+            try await queues.commit(.wal(.reset(ifLog: wal.id, nonce: .random(in: 0 ... .max))))
             return
         }
         var cursor = try await link.exchange(WALDelivery(to: region, log: wal.id, .read))?.cursor
@@ -148,7 +148,7 @@ struct WALReplay {
         let isComplete =
             wal.deployment == 0 && regions.allSatisfy { wal.cursors[$0] != nil || wal.skipped.contains($0) }
         if let cursor, cursor != wal.cursors[region] || isComplete || wal.awaited(among: regions).isEmpty {
-            try await queues.execute(.wal(.claimed(region, log: wal.id, cursor)))
+            try await queues.commit(.wal(.claimed(region, log: wal.id, cursor)))
         }
         await replay.waitForChange(after: snapshot.version, atMost: Self.claimMilliseconds)
     }
@@ -185,6 +185,6 @@ struct WALReplay {
         }
         guard isNews || isAhead else { return }
         let report = WALCommand.Report(log: wal.id, cursor: cursor, fits: response.matchesLog, through: through)
-        try await queues.execute(.wal(.report(region, report)))
+        try await queues.commit(.wal(.report(region, report)))
     }
 }

@@ -44,13 +44,15 @@ extension Replica {
     /// Every member reports the heartbeats that it has received. Only the leader marks a region as suspect, and fails
     /// over from a suspect primary.
     func watchRegions() async {
-        let session = ReplicaSession(self)
+        let own = ReplicatedQueues(ReplicatedController(self))
         var watch = RegionWatch()
         var seen: [RegionID: Timestamp] = [:]
         while !Task.isCancelled {
             do throws(HoldfastError) {
                 let leading = leaderSession
-                try await examineRegions(&watch, leading ?? session, isLeading: leading != nil)
+                var queues = own
+                queues.session = leading ?? own.session
+                try await examineRegions(&watch, queues, isLeading: leading != nil)
             } catch {
                 // Only log the error, because the next iteration reports again. If the error stops the replica, the
                 // task that applies the log receives it too.
@@ -75,18 +77,18 @@ extension Replica {
 
     private func examineRegions(
         _ watch: inout RegionWatch,
-        _ session: ReplicaSession,
+        _ queues: ReplicatedQueues,
         isLeading: Bool
     ) async throws(HoldfastError) {
         guard missingSnapshot == nil, let machine = stateMachine.machine else { return }
         let elapsed = clock.steadyMilliseconds
         let heard = lastHeartbeats.withLock { $0.mapValues { max(0, elapsed - $0) } }
         if let silences = watch.silencesToReport(machine, heard: heard, now: clock.now.time, isLeading: isLeading) {
-            _ = try await session.execute(.observe(silences))
+            try await queues.commit(.observe(silences), by: .detector)
         }
         guard isLeading else { return }
-        try await replacePrimary(session)
-        try await finishOverdueChange(session)
+        try await replacePrimary(queues)
+        _ = try await queues.finishOverdueChange()
     }
 
     /// The regions that have stopped requesting leases, by this member's own record and the reports of the others.
@@ -106,20 +108,8 @@ extension Replica {
         return machine.regionsWithoutLeaseRequests(ages, ageMin: options.reportMillisecondsMax)
     }
 
-    /// Completes or aborts a change of primary whose initiator has gone away.
-    func finishOverdueChange(_ session: ReplicaSession) async throws(HoldfastError) {
-        guard let machine = stateMachine.machine, let step = leases.overdueStep(machine, now: clock.now.time) else {
-            return
-        }
-        let chosen = try await ReplicatedQueues(ReplicatedController(self)).avoidingSkippedSuccessor(step)
-        let outcome = try await session.execute(chosen.caused(by: .detector, version: stateMachine.version))
-        guard case .promotion(let promotion) = outcome else { return }
-        if leases.isFailoverAutomatic(machine) { duties.withLock { $0.automaticFailovers += 1 } }
-        for event in promotion.events { options.logger.logPrimaryChange(event, by: LeadCause.detector.caller) }
-    }
-
     /// Promotes another region if the acting primary is suspect and automatic failover is on.
-    private func replacePrimary(_ session: ReplicaSession) async throws(HoldfastError) {
+    private func replacePrimary(_ queues: ReplicatedQueues) async throws(HoldfastError) {
         guard let machine = stateMachine.machine, machine.configuration.automaticFailover,
             let primary = try? machine.status(of: machine.actingPrimary), primary.state == .suspect,
             machine.skippedSuccessors(regionsWithoutLeaseRequests).isEmpty
@@ -130,17 +120,16 @@ extension Replica {
         if machine.leases.needsClosing {
             guard (try? trial.closeForFailover(of: primary.region, .automaticFailover, now: stateMachine.time)) != nil
             else { return }
-            _ = try await session.execute(
-                .closing(.failover(of: primary.region, .automaticFailover, ifEpoch: machine.epoch))
+            try await queues.commit(
+                .closing(.failover(of: primary.region, .automaticFailover, ifEpoch: machine.epoch)),
+                by: .detector
             )
             return
         }
         guard (try? trial.demoteAndPromote(primary.region, pending: [:], now: stateMachine.time)) != nil else { return }
         do throws(HoldfastError) {
             let command = FailoverCommand.demoteAndPromote(primary.region, ifEpoch: machine.epoch)
-            let outcome = try await session.execute(command.caused(by: .detector, version: stateMachine.version))
-            duties.withLock { $0.automaticFailovers += 1 }
-            for event in outcome.events { options.logger.logPrimaryChange(event, by: LeadCause.detector.caller) }
+            try await queues.commit(command.caused(by: .detector, version: stateMachine.version), by: .detector)
         } catch {
             // These two refusals mean that the roles or states changed after the trial run. Ignore them; the failure
             // detector decides again in its next round.

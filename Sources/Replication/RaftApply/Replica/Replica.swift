@@ -79,6 +79,7 @@ public final class Replica: Sendable {
     let consumers = ConsumerRegistry()
     let gauges: StoreGauges
     let leases: LeaseTracker
+    let primaryChanges: PrimaryChanges
     let whileLeading: (@Sendable (Replica) async throws -> Void)?
 
     // State that must agree shares one lock, and its type states the invariant. Only `admission` is ever taken while
@@ -125,7 +126,7 @@ public final class Replica: Sendable {
     var leaderSession: ReplicaSession? { duties.withLock { $0.session } }
 
     /// The number of automatic failovers that this replica has performed since it was created.
-    public var automaticFailovers: UInt64 { duties.withLock { $0.automaticFailovers } }
+    public var automaticFailovers: UInt64 { primaryChanges.count(.automatic) }
 
     /// Why the log could not be trimmed, or its history not be discarded; nil if the last attempts succeeded.
     ///
@@ -187,6 +188,7 @@ public final class Replica: Sendable {
         self.options = options
         gauges = StoreGauges(stateMachine.store.options.metrics)
         leases = LeaseTracker(time)
+        primaryChanges = PrimaryChanges(options.logger)
         clock = LogClock(time, stateMachine.time, slackMilliseconds: options.reportMillisecondsMax)
         applied = AppliedSignal(stateMachine.applied.index)
         proposals = ProposalTable(options)

@@ -51,7 +51,9 @@ extension NodeAPI {
             "holdfast_failovers_total",
             .counter,
             help: "Failovers that this node carried out, by reason.",
-            FailoverReason.allCases.map { ([("reason", $0.rawValue)], .whole(failovers($0))) }
+            FailoverReason.allCases.map {
+                ([("reason", $0.rawValue)], .whole(backend.target?.primaryChanges.count($0) ?? 0))
+            }
         )
         exposition.add(
             "holdfast_certificate_expiry_timestamp_seconds",
@@ -63,14 +65,6 @@ extension NodeAPI {
         )
         requests.add(to: &exposition)
         return exposition.text
-    }
-
-    /// The number of failovers with this reason that this node has carried out.
-    ///
-    /// Only one replica counts each failover, so the sum over all replicas is the total.
-    private func failovers(_ reason: FailoverReason) -> UInt64 {
-        if reason == .automatic, let replicated = backend.replicated { return replicated.replica.automaticFailovers }
-        return backend.target?.consumers.failovers(reason) ?? 0
     }
 
     private func addDeployment(_ view: ReplicaView, to exposition: inout Exposition) {
