@@ -30,6 +30,7 @@ REPLICA = "Sources/Replication/RaftApply/"
 ETCD = "Sources/Replication/EtcdLog/"
 WAL = "Sources/Holdfast/WriteAhead/"
 OUTBOX = "Sources/Holdfast/RegionService/"
+VERSIONS = "Sources/Holdfast/Commands/FailoverCommand+Version.swift"
 # Many tests wait for a condition that a mutant never lets come true, so a timeout counts as a failure. To tell that
 # from a slow suite, the timeout is a multiple of the time that the same suites take without a mutant.
 TIMEOUT_FACTOR = 3
@@ -748,7 +749,7 @@ MUTANTS = [
     ),
     (
         "format: a rule begins one command version later",
-        "Sources/Holdfast/Commands/FailoverCommand.swift",
+        VERSIONS,
         "static let stuckVersion: UInt32 = 8",
         "@ + (ON ? 1 : 0)",
         "ReplicatedFormatTests",
@@ -1269,9 +1270,9 @@ MUTANTS = [
     ),
     (
         "replicas start a log before their upgrade is complete",
-        REPLICA + "ReplicatedQueues+Control.swift",
-        "version: FailoverCommand.walVersion",
-        "version: ON ? 0 : FailoverCommand.walVersion",
+        VERSIONS,
+        ".report: (walVersion,",
+        ".report: (ON ? 0 : walVersion,",
         "ReplicaWALTests/upgrade",
     ),
     (
@@ -1570,9 +1571,9 @@ MUTANTS = [
     ),
     (
         "removal: older replicas get the command",
-        REPLICA + "ReplicatedQueues+Control.swift",
-        "version: FailoverCommand.removalVersion",
-        "version: ON ? 1 : FailoverCommand.removalVersion",
+        VERSIONS,
+        "Need(Self.removalVersion,",
+        "Need(ON ? 1 : Self.removalVersion,",
         "ReplicaRemovalTests/older",
     ),
     (
@@ -1900,8 +1901,8 @@ MUTANTS = [
     (
         "an idle plug syncs in each round",
         REPLICA + "Replica/Replica+Maintain.swift",
-        "now - last.at < Self.idleSyncMilliseconds",
-        "!ON, @",
+        "clock.steadyMilliseconds - last.at < Self.idleSyncMilliseconds",
+        "!ON && @",
         "DurableIndexTests/idle",
     ),
     (

@@ -27,6 +27,8 @@ extension Replica {
         let fullDisk = LogThrottle()
         /// The store that was synced last, its last change at that moment, and the time on the steady clock.
         var synced: (store: String, changeIndex: UInt64, at: Int64)?
+        /// The size of the data file's live pages after the last sync.
+        var liveBytes: UInt64 = 0
     }
 
     /// How often a plug syncs while it applies only the commands of an idle cluster, which its engine's log has too.
@@ -55,13 +57,18 @@ extension Replica {
 
     private func runMaintenanceRound(_ rounds: inout Rounds, _ status: StoreRounds) async throws(HoldfastError) {
         let stored = try await stateMachine.store.disk.timing { () async throws(HoldfastError) in
-            let digests = try await stateMachine.storedDigests()
-            let synced = try await syncIfDue(&rounds) ?? status.last.withLock { $0.synced }
+            var stored = status.last.withLock { $0 }
+            let isIdle = isIdle(rounds)
+            if !isIdle || stateMachine.holder.published.lastDigestIndex != stored.digests.keys.max() ?? 0 {
+                stored.digests = try await stateMachine.storedDigests()
+            }
+            if !isIdle { stored.synced = try await sync(&rounds) ?? stored.synced }
             // After a kill, one unsynced call on record suffices to notice a host that skips them all. Only the apply
             // loop records calls, so the first one after a sync must not wait for others.
             if case .callbacks(let engine) = source { engine.applyQueue.expediteNext() }
-            let pages = try await stateMachine.store.pageBytes()
-            return StoreStatus(synced: synced, digests: digests, space: space(liveBytes: pages.live))
+            if !isIdle { rounds.liveBytes = try await stateMachine.store.pageBytes().live }
+            stored.space = space(liveBytes: rounds.liveBytes)
+            return stored
         }
         status.last.withLock { $0 = stored }
         status.ended.wakeAll()
@@ -70,15 +77,17 @@ extension Replica {
         try await follower?.discardSnapshotsIfDue(inRound: rounds.number)
     }
 
-    /// Syncs the store, and returns the index that is on disk; nil if no sync is due, or the disk is full.
-    private func syncIfDue(_ rounds: inout Rounds) async throws(HoldfastError) -> UInt64? {
+    /// Whether this is a plug that has synced recently, and has applied only the commands of an idle cluster since.
+    private func isIdle(_ rounds: Rounds) -> Bool {
+        guard case .callbacks = source, let last = rounds.synced else { return false }
+        return last.store == stateMachine.storeName && last.changeIndex == stateMachine.holder.published.lastChangeIndex
+            && clock.steadyMilliseconds - last.at < Self.idleSyncMilliseconds
+    }
+
+    /// Syncs the store, and returns the index that is on disk; nil if the disk is full.
+    private func sync(_ rounds: inout Rounds) async throws(HoldfastError) -> UInt64? {
         let (store, now) = (stateMachine.storeName, clock.steadyMilliseconds)
         let changeIndex = stateMachine.holder.published.lastChangeIndex
-        if case .callbacks = source, let last = rounds.synced, (last.store, last.changeIndex) == (store, changeIndex),
-            now - last.at < Self.idleSyncMilliseconds
-        {
-            return nil
-        }
         do throws(HoldfastError) {
             let index = try await stateMachine.sync()
             rounds.synced = (store, changeIndex, now)
