@@ -1,6 +1,7 @@
 """holdfast.Receiver on PostgreSQL: a tenant of `apply` does not reach the other users of a connection."""
 
 import contextlib
+import itertools
 import logging
 from collections.abc import Callable
 from typing import Any
@@ -34,6 +35,14 @@ def tenant_of(borrow: Callable[[], Any]) -> tuple[str, ...]:
         tenant = cursor.fetchone()
         connection.rollback()
         return tenant
+
+
+def reset_path(connection: Any, *_: object) -> None:
+    """A listener of a SQLAlchemy pool. The event `checkin` has no connection if that was invalidated."""
+    if connection is not None:
+        connection.rollback()
+        connection.cursor().execute("RESET search_path")
+        connection.commit()
 
 
 class PoolChecks:
@@ -101,9 +110,10 @@ class PoolChecks:
 
         for engine in self.engine("psycopg"), self.engine("psycopg2"), self.engine_on(self.pool()):
             app, backends = self.receiver(engine, apply), []
-            for _ in range(4):
-                self.send(app, "SET search_path = acme")
-            # The first batch may have used a connection that the pool's other users know.
+            self.send(app, "SET search_path = acme")
+            # Without a declared scope, each batch that leaves a tenant costs its connection.
+            for _ in range(3):
+                self.send(app, "SET search_path = acme" if self.scope else "SET LOCAL search_path = acme")
             self.assertEqual(len(set(backends[1:])), 1)
 
 
@@ -195,7 +205,23 @@ class LastingTenantChecks(PoolChecks):
 
 
 class InferredScopeTest(LastingTenantChecks, TenantCase):
-    pass
+    def test_a_listener_that_resets_the_path_does_not_bypass_a_cached_tenant(self) -> None:
+        for driver, event in itertools.product(["psycopg", "psycopg2"], ["reset", "checkin", "checkout"]):
+            engine = self.engine(driver)
+            sqlalchemy.event.listen(engine, event, reset_path)
+            app = self.receiver(engine, self.cached("{}"))
+            for _ in range(4):
+                self.send(app, "acme")
+            with self.subTest(driver=driver, event=event):
+                self.assertEqual(self.take_rows(), [4, 0, 0])
+
+    def test_a_tenant_that_a_listener_has_reset_does_not_return_from_another_pool(self) -> None:
+        engine = self.engine_on(self.pool())
+        sqlalchemy.event.listen(engine, "reset", reset_path)
+        app = self.receiver(engine)
+        self.send(app, f"SET search_path = acme; {INSERT}")
+        self.send(app, INSERT)
+        self.assertEqual(self.take_rows(), [1, 0, 1])
 
 
 class EntryScopeTest(PoolChecks, TenantCase):

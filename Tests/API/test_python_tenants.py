@@ -183,11 +183,10 @@ class InferredScopeTest(TenantCase):
         for source, cursor in self.other_cursors():
             app = self.receiver(source, lambda handle, entry, cursor=cursor: cursor(handle).execute(entry.value))
             with self.assertNoLogs("holdfast"):
-                # The receiver replaces an engine's connection after the first batch that leaves a tenant.
-                for _ in range(2):
-                    self.send(app, "SET search_path = acme, public", INSERT)
+                self.send(app, "SET search_path = acme, public", INSERT)
                 self.send(app, INSERT)
-            self.assertEqual(self.take_rows(), [3, 0, 0], source)
+            # The receiver replaces an engine's connection after a batch that leaves a tenant.
+            self.assertEqual(self.take_rows(), [1, 0, 1] if isinstance(source, sqlalchemy.Engine) else [2, 0, 0])
 
     def test_an_entry_without_a_tenant_costs_no_round_trip_on_any_cursor(self) -> None:
         self.make_round_trips_exact()
