@@ -12,6 +12,7 @@ import holdfast
 import psycopg
 import psycopg2.extras
 import sqlalchemy
+from holdfast._tenant_inference import InferredScopeBatch
 from python_tenants import INSERT, SEATS, TenantCase, driver_cursor
 from test_python_receiver import LINKS, post, run_script, scripts
 
@@ -20,6 +21,35 @@ UNRECOGNISED = "SELECT set_config(name, 'acme', {}) FROM lower('ROLE') AS name"
 
 
 class InferredScopeTest(TenantCase):
+    @contextlib.contextmanager
+    def assert_all_changes_recognised(self) -> Iterator[None]:
+        """The rows can be right even after a missed change, which costs a round trip for every later entry."""
+        with mock.patch.object(InferredScopeBatch, "_note_missed_change") as note:
+            yield
+        note.assert_not_called()
+
+    def test_the_first_tenant_causes_one_warning_without_its_name(self) -> None:
+        def check(selection: str) -> None:
+            for app in self.receivers():
+                with self.assertNoLogs("holdfast"):
+                    self.send(app, "UPDATE users SET role = ''", "SET LOCAL lock_timeout = '1s'", "RESET ALL")
+                with self.subTest(selection=selection), self.assertLogs("holdfast") as log:
+                    for _ in range(2):
+                        self.send(app, selection, selection)
+                        app.close()
+                    [warning] = log.output
+                    self.assertRegex(warning, "^WARNING.* guessing .*tenant_scope")
+                    self.assertNotIn("acme", warning)
+
+        for selection in "SET search_path = acme", "SET LOCAL ROLE acme", UNRECOGNISED.format(True):
+            check(selection)
+        self.observer.execute("""
+            CREATE FUNCTION enter() RETURNS trigger LANGUAGE plpgsql
+            AS $$BEGIN SET LOCAL search_path = acme, public; RETURN NULL; END$$;
+            CREATE TRIGGER enter AFTER DELETE ON tenants EXECUTE FUNCTION enter()
+        """)
+        check("DELETE FROM tenants")
+
     def test_a_cached_tenant_outlasts_its_entry_and_its_batch(self) -> None:
         for path in "{}, public", "{}":
             for app in self.receivers(self.cached(path)):
@@ -42,7 +72,7 @@ class InferredScopeTest(TenantCase):
                 "SELECT set_config('search_path', concat('ac', 'me'), true)",
                 "SELECT public.enter('acme')",
             ):
-                with self.assertNoLogs("holdfast"):
+                with self.assert_all_changes_recognised():
                     self.send(app, INSERT, f"{selection}; {INSERT}", INSERT)
                 self.assertEqual(self.take_rows(), [1, 0, 2], selection)
             self.send(app, f"SET search_path = beta; SET LOCAL search_path = acme; {INSERT}", INSERT)
@@ -74,7 +104,7 @@ class InferredScopeTest(TenantCase):
             CREATE TRIGGER enter AFTER DELETE ON tenants EXECUTE FUNCTION enter()
         """)
         for app in self.receivers():
-            with self.assertNoLogs("holdfast"):
+            with self.assert_all_changes_recognised():
                 self.send(app, f"DELETE FROM tenants; {INSERT}", INSERT, f"SET LOCAL search_path = beta; {INSERT}")
             self.assertEqual(self.take_rows(), [1, 1, 1])
 
@@ -100,7 +130,7 @@ class InferredScopeTest(TenantCase):
             self.observer.execute(
                 f"CREATE OR REPLACE FUNCTION enter() RETURNS void LANGUAGE plpgsql AS $$BEGIN {body}; END$$"
             )
-            with self.assertNoLogs("holdfast"):
+            with self.assert_all_changes_recognised():
                 for _ in range(2):
                     self.send(app, f"SELECT enter(); {INSERT}", INSERT)
             self.assertEqual(self.take_rows(), rows)
@@ -122,7 +152,7 @@ class InferredScopeTest(TenantCase):
             CREATE FUNCTION enter() RETURNS void LANGUAGE plpgsql AS $$BEGIN /* € */ SET LOCAL search_path = beta; END$$
         """)
         app = self.receiver(lambda: psycopg.connect(self.database, client_encoding="LATIN1"))
-        with self.assertNoLogs("holdfast"):
+        with self.assert_all_changes_recognised():
             self.send(app, f"SELECT enter(); {INSERT}", INSERT)
         self.assertEqual(self.take_rows(), [0, 1, 1])
 
@@ -158,7 +188,7 @@ class InferredScopeTest(TenantCase):
                     cursor(handle).execute(entry.value)
                 driver_cursor(handle).execute(INSERT)
 
-            with self.subTest(source=source, selection=selection), self.assertNoLogs("holdfast"):
+            with self.subTest(source=source, selection=selection), self.assert_all_changes_recognised():
                 self.send(self.receiver(source, apply), f"SET LOCAL {selection}", "", f"SET LOCAL {reversal}")
                 self.assertEqual(self.take_rows(), [1, 0, 2])
 
@@ -175,14 +205,14 @@ class InferredScopeTest(TenantCase):
                     select(psycopg.ClientCursor(connection), ["search_path", entry.value.decode(), True])
                 connection.execute(INSERT)
 
-            with self.assertNoLogs("holdfast"):
+            with self.assert_all_changes_recognised():
                 self.send(self.receiver(self.connect, apply), "acme", "", '"$user", public')
             self.assertEqual(self.take_rows(), [1, 0, 2])
 
     def test_a_cached_tenant_on_any_cursor_stays(self) -> None:
         for source, cursor in self.other_cursors():
             app = self.receiver(source, lambda handle, entry, cursor=cursor: cursor(handle).execute(entry.value))
-            with self.assertNoLogs("holdfast"):
+            with self.assert_all_changes_recognised():
                 self.send(app, "SET search_path = acme, public", INSERT)
                 self.send(app, INSERT)
             # The receiver replaces an engine's connection after a batch that leaves a tenant.
@@ -276,7 +306,7 @@ class InferredScopeTest(TenantCase):
                 run_script(session, entry)
                 select(session.connection().connection.cursor(), ["search_path", "acme, public", is_local])
 
-            with self.assertNoLogs("holdfast"):
+            with self.assert_all_changes_recognised():
                 self.send(self.receiver(self.engine("psycopg2"), apply), INSERT, INSERT)
             self.assertEqual(self.take_rows(), [0, 0, 2] if is_local else [1, 0, 1], select)
 

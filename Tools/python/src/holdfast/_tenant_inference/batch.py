@@ -41,9 +41,9 @@ class Inference:
         if not self.has_warned:
             self.has_warned = True
             logger.warning(
-                "'apply' has changed the role or the search path, and the receiver cannot tell whether the change "
-                "should outlast its entry, so it undoes the change after the entry. Pass tenant_scope='entry' to the "
-                "Receiver if that is right, or tenant_scope='connection' if your code or a library caches the tenant."
+                "'apply' changes the role or the search path, and the receiver is guessing how long that tenant lasts. "
+                "A wrong guess puts rows into another schema. Pass tenant_scope='entry' to the Receiver if a tenant "
+                "ends with its entry, or tenant_scope='connection' if it stays selected. See help(holdfast.Receiver)."
             )
 
 
@@ -151,6 +151,7 @@ class InferredScopeBatch(PostgresBatch):
 
     def _record_change(self, name: str, scope: Scope, *, is_in_function: bool) -> None:
         """First reads the value that the statement is about to overwrite, if that matters."""
+        self._inference.warn_once()
         history = self._histories[name]
         if scope is Scope.SESSION and history.local_changes > 1:
             # A rollback to a savepoint could bring back a local value that was never read.
@@ -166,8 +167,6 @@ class InferredScopeBatch(PostgresBatch):
             value = self._read(name)
             if value is not None and value not in history.session_values:
                 history.local_values.add(value)
-        if scope is Scope.UNKNOWN:
-            self._inference.warn_once()
         history.scope = scope
         history.is_unread = scope is Scope.SESSION
         history.has_session_change |= history.is_unread
@@ -256,9 +255,8 @@ class InferredScopeBatch(PostgresBatch):
         if current["role"] == "none" and self._histories["session_authorization"].scope is Scope.SESSION:
             unexplained.discard("role")
         for name in unexplained:
-            if current[name] in self._histories[name].local_values:
-                self._inference.warn_once()
-            elif name not in self._indirect_local:
+            self._inference.warn_once()
+            if current[name] not in self._histories[name].local_values and name not in self._indirect_local:
                 self._note_missed_change()
         return unexplained
 
