@@ -265,7 +265,6 @@ class InferredScopeTest(TenantCase):
             ),
             (f"IF flag THEN {local}; ELSE {lasting}; END IF", "SELECT use(true)"),
             (f"{local} /* set_config('search_path', 'acme', false) */", "SELECT use(true)"),
-            (f"{lasting}; PERFORM set_config(lower('SEARCH_PATH'), 'acme', true)", "SELECT use(true)"),
             (f"IF flag THEN {local}; ELSE {lasting}; END IF", "SELECT call_use()"),
             (lasting, "SELECT set_config(lower('SEARCH_PATH'), 'acme', true)"),
             ("NULL", "SELECT set_config('search_path', 'acme', 1 = 1), concat('', false)"),
@@ -360,6 +359,26 @@ class InferredScopeTest(TenantCase):
         for function in "enter", "log_in":
             self.send(self.receiver(self.connect), f"SELECT {function}()", INSERT)
         self.assertEqual(self.take_rows(), [3, 0, 0])
+
+    def test_a_cached_tenant_stays_beside_a_setting_with_a_computed_name(self) -> None:
+        for is_local in False, True:
+            tenant = "set_config('search_path', 'acme, public', false)"
+            other = f"set_config(concat('app.', 'user'), 'ann', {is_local})"
+            self.observer.execute(f"""
+                CREATE OR REPLACE FUNCTION enter() RETURNS void LANGUAGE plpgsql
+                AS $$BEGIN PERFORM {tenant}; PERFORM {other}; END$$
+            """)
+            for selection in "SELECT enter()", f"SELECT {tenant}, {other}", f"SELECT {other}, {tenant}":
+                for app in self.receivers():
+                    self.send(app, f"{selection}; {INSERT}", INSERT)
+                with self.subTest(selection=selection, is_local=is_local):
+                    self.assertEqual(self.take_rows(), [8, 0, 0])
+
+    def test_a_cached_tenant_with_a_computed_name_stays_after_a_reset(self) -> None:
+        selection = "RESET search_path; SELECT set_config(lower('SEARCH_PATH'), 'acme, public', false)"
+        for app in self.receivers():
+            self.send(app, f"{selection}; {INSERT}", INSERT)
+            self.assertEqual(self.take_rows(), [2, 0, 0])
 
     def test_a_set_without_effect_does_not_prolong_a_local_tenant(self) -> None:
         for script in "SELECT 'Log in;set search_path first'", " SAVEPOINT s; SET search_path = beta; ROLLBACK TO s":

@@ -141,10 +141,12 @@ class InferredScopeBatch(PostgresBatch):
         if not direct and not functions:
             return
         called = [change for name in functions if is_called(name, statement) for change in functions[name]]
-        for name, scope in scope_by_name([*direct, *called]).items():
-            if name == ANY_SETTING:
-                self._read_session_values(TENANT_SETTINGS)
-            elif name in SAFETY_SETTINGS:
+        scopes = scope_by_name([*direct, *called])
+        # This comes first, because the statement's own SET has no value to read yet.
+        if scopes.pop(ANY_SETTING, Scope.SESSION) is not Scope.SESSION:
+            self._read_session_values(TENANT_SETTINGS)
+        for name, scope in scopes.items():
+            if name in SAFETY_SETTINGS:
                 self._changed_safety_settings.add(name)
             else:
                 self._record_change(name, scope, is_in_function=bool(called))

@@ -62,11 +62,11 @@ def changes_in(text: str, *, is_procedural: bool) -> Iterator[Change]:
             yield name, _scope_of_call(text, call.end())
         # Only the application's own settings have a dot in their names.
         elif not comma and "." not in name:
-            yield ANY_SETTING, Scope.UNKNOWN
+            yield ANY_SETTING, _scope_of_call(text, call.end())
 
 
 def _scope_of_call(text: str, start: int) -> Scope:
-    """Reads the last argument of the call of set_config whose second argument begins at `start`."""
+    """Reads the last argument of the call of set_config. `start` is within its parentheses."""
     depth = 0
     for token in PUNCTUATION.finditer(text, start):
         if token[0] == "," and depth == 0:
@@ -84,8 +84,6 @@ def scope_by_name(changes: Iterable[Change]) -> dict[str, Scope]:
     scopes: dict[str, Scope] = {}
     for name, scope in changes:
         scopes[name] = scope if scopes.get(name, scope) is scope else Scope.UNKNOWN
-    if ANY_SETTING in scopes:
-        scopes |= {name: Scope.UNKNOWN for name in TENANT_SETTINGS if scopes.get(name) is Scope.SESSION}
     return scopes
 
 
