@@ -215,6 +215,17 @@ class InferredScopeTest(LastingTenantChecks, TenantCase):
             with self.subTest(driver=driver, event=event):
                 self.assertEqual(self.take_rows(), [4, 0, 0])
 
+    def test_a_batch_that_the_receiver_repeats_selects_its_cached_tenant_again(self) -> None:
+        def apply(handle: Any, entry: holdfast.Entry) -> None:
+            insert(handle, entry)
+            # The receiver does not recognise this change, so it rolls the batch back and repeats it.
+            driver_cursor(handle).execute("SELECT set_config(lower('SEARCH_PATH'), 'beta', true)")
+
+        insert = self.cached("{}")
+        for app in self.receivers(apply):
+            self.send(app, "acme", "acme")
+            self.assertEqual(self.take_rows(), [2, 0, 0])
+
     def test_a_tenant_that_a_listener_has_reset_does_not_return_from_another_pool(self) -> None:
         engine = self.engine_on(self.pool())
         sqlalchemy.event.listen(engine, "reset", reset_path)
