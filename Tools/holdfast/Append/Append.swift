@@ -22,6 +22,9 @@ struct Append: AsyncParsableCommand {
             use --as-new. That is refused if the queue has a write of the same key that is newer, or may be, unless \
             you add --force.
 
+            Exported entries must all come from one queue, so give 'records' the option --region. A file with \
+            entries of several queues is refused as a whole, and a pipe at the first entry of the second queue.
+
             To make the command idempotent, give each object an identity: an origin, a sequence, and an incarnation \
             (or --incarnation). Writes that were already accepted then count as duplicates, and are not queued twice. \
             Without identities, resume an interrupted run after the last input line that --print-acks reported.

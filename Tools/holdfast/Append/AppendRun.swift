@@ -25,6 +25,7 @@ final class AppendRun {
     /// The object that has been read, but not yet added to a batch.
     private var current: InputObject?
     private var read: UInt64 = 0
+    private var hasMixedQueues = false
 
     init(_ command: Append, _ source: ObjectReader) async {
         (self.command, self.source, isStream) = (command, source, source.isStream)
@@ -58,6 +59,7 @@ final class AppendRun {
             let state = isStream ? try command.argument.openReader().state() : try await store.openIfNeeded().state()
             for region in command.regions { try state.check(region, command.argument.store) }
             if let file = command.file, source.size != nil {
+                try Self.checkHasOneQueue(file)
                 try await order?.check(file: file, in: try await store.openIfNeeded())
             }
             malformed = try await appendAll()
@@ -74,6 +76,30 @@ final class AppendRun {
     }
 
     // MARK: Reading
+
+    /// Refuses an export of several queues in advance, so that nothing is half done; other files are not read twice.
+    private static func checkHasOneQueue(_ file: String) throws {
+        var (reader, decoder) = (try ObjectReader(file), InputWrites(ignoresIdentities: true))
+        while let object = try reader.next() {
+            do throws(MalformedLine) {
+                _ = try decoder.decode(object)
+                guard decoder.wasEntry else { return }
+            } catch {
+                if error.mixesQueues { throw mixedQueuesFailure(error, at: object, progress: "Nothing was queued.") }
+            }
+        }
+    }
+
+    private static func mixedQueuesFailure(_ fault: MalformedLine, at object: InputObject, progress: String) -> Failure
+    {
+        let place = object.place()
+        return Failure(
+            .damaged,
+            code: "mixedQueues",
+            "\(place.name): \(fault.reason). \(progress)",
+            [("line", .unsigned(place.line))]
+        )
+    }
 
     /// Reads and commits the whole input, and returns the number of malformed objects that were skipped.
     private func appendAll() async throws -> UInt64 {
@@ -147,6 +173,14 @@ final class AppendRun {
             fault = error
         }
         current = object
+        if fault.mixesQueues {
+            hasMixedQueues = true
+            let progress =
+                commits.count == read
+                ? "Nothing was queued."
+                : "Earlier batches are committed. If they belong to another region, remove them with 'holdfast drop'."
+            throw Self.mixedQueuesFailure(fault, at: object, progress: progress)
+        }
         // A missing --incarnation affects all lines, so skipping them would skip the whole input.
         if command.skipMalformed, !fault.lacksIncarnation, !object.hidesOthers {
             try skipped.add(object, fault)
@@ -191,7 +225,8 @@ final class AppendRun {
         }
         let saved = unqueued.finish(reportingIn: &failure)
         let force = command.force || adviseOnOrder(saved: saved, in: &failure)
-        if let path = saved {
+        // The saved rest of a mixed input may consist of another region's entries, so no command is suggested for it.
+        if let path = saved, !hasMixedQueues {
             // A proxy would refuse batches of the same size again.
             let isTooLarge = (error as? HoldfastError)?.field == NodeClient.proxyLimit
             let smaller = isTooLarge ? " --batch \(max(1, (self.command.batch ?? Self.batchEntries) / 8))" : ""
