@@ -17,8 +17,13 @@
 // The process. The library starts threads, some of which stay until the process ends, so dlclose does not unload it,
 // and the child of a fork must not use it. It installs no signal handler, and you need not ignore SIGPIPE. It ends the
 // process if memory runs out. If file descriptors run out, calls that need one fail, and the process survives. Its
-// files and connections are close-on-exec. You may call exit while members are open: exit handlers sync them, and stop
-// their deliveries before OpenSSL frees its state, which takes at most 7 seconds.
+// files and connections are close-on-exec.
+//
+// Exit. You may call exit while members are open. The library's exit handlers start no further callback, sync the
+// members, and stop their deliveries before OpenSSL frees its state. They wait for at most 7 seconds, but the kernel
+// cannot end a process while one of its threads waits for a frozen disk. Exit handlers that you register after
+// holdfast_open run earlier, and so does the shutdown of an interpreter: if they destroy what your callbacks use, call
+// holdfast_close first.
 
 #ifndef HOLDFAST_H
 #define HOLDFAST_H

@@ -4,6 +4,7 @@ private import Dispatch
 private import Glibc
 internal import Holdfast
 private import HoldfastPlatform
+private import Synchronization
 
 /// The gate through which a member calls its host.
 ///
@@ -11,6 +12,9 @@ private import HoldfastPlatform
 final class Callbacks: Sendable {
     private let isOpen = Lock(true)
     private let running = DispatchGroup()
+
+    /// Set once the library's exit handlers have begun, when the host may have destroyed whatever its callbacks use.
+    private static let isExiting = Atomic(false)
 
     private static let marker: pthread_key_t = {
         var key = pthread_key_t()
@@ -27,8 +31,9 @@ final class Callbacks: Sendable {
         if isInside { throw .invalidArgument("this function blocks, so a callback must leave it to another thread") }
     }
 
-    /// Runs a callback; returns nil instead after ``close()``.
+    /// Runs a callback; returns nil instead after ``close()`` or ``closeAllForExit()``.
     func run<Value>(_ callback: () -> Value) -> Value? {
+        guard !Self.isExiting.load(ordering: .acquiring) else { return nil }
         let isAdmitted = isOpen.withLock { isOpen in
             if isOpen { running.enter() }
             return isOpen
@@ -42,6 +47,11 @@ final class Callbacks: Sendable {
         }
         return callback()
     }
+
+    /// Admits no more callbacks of any member.
+    ///
+    /// It does not wait for running ones, which may need a lock that the exiting thread holds.
+    static func closeAllForExit() { isExiting.store(true, ordering: .releasing) }
 
     /// Admits no more callbacks, and blocks until the running ones have returned.
     func close() {

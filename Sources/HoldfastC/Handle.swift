@@ -20,7 +20,9 @@ final class Handle: Sendable {
     /// The calls in progress, including the one that closes the member.
     private let calls = DispatchGroup()
 
-    private init(_ member: Member) { self.member = Lock(member) }
+    private let usesTLS: Bool
+
+    private init(_ member: Member) { (self.member, usesTLS) = (Lock(member), member.usesTLS) }
 
     static func register(_ member: Member) -> OpaquePointer {
         let handle = Handle(member)
@@ -28,6 +30,10 @@ final class Handle: Sendable {
             if all.isEmpty {
                 _ = process
                 atexit { Handle.syncAll() }
+            }
+            // Exit handlers run in reverse order, and a later member may be the first that registers one for TLS.
+            if all.isEmpty || member.usesTLS && !all.contains(where: \.usesTLS) {
+                atexit { Callbacks.closeAllForExit() }
             }
             all.append(handle)
         }

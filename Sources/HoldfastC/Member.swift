@@ -21,14 +21,15 @@ final class Member: Sendable {
     private let services: Task<Void, Never>
     private let invalidNames = LogThrottle()
 
+    var usesTLS: Bool { options.usesTLS }
+
     /// Enough file descriptors for one member, and for those that libdispatch and libcurl open at their first use.
     private static let descriptorsNeeded = 24
 
     static func open(_ options: MemberOptions, loggingTo output: HostLog.Output?) throws(HoldfastError) -> Member {
         // libdispatch traps if it cannot create its event loop.
         try system { () throws(SystemError) in try FileDescriptors.checkAvailable(descriptorsNeeded) }
-        let servers = options.sinks.values + [options.controller?.address].compactMap(\.self)
-        if !servers.isEmpty { CurlClient.prepare(usesTLS: servers.contains(where: \.usesTLS)) }
+        if !options.servers.isEmpty { CurlClient.prepare(usesTLS: options.usesTLS) }
         let callbacks = Callbacks()
         let handler = HostLog(output: output, callbacks: callbacks, logLevel: options.logLevel)
         let logger = Logger(label: "holdfast") { _ in handler }
@@ -160,4 +161,9 @@ final class Member: Sendable {
             try? await Task.sleep(for: .milliseconds(min(max(interval, 10), 1000)))
         }
     }
+}
+
+extension MemberOptions {
+    fileprivate var servers: [Receiver] { sinks.values + [controller?.address].compactMap(\.self) }
+    fileprivate var usesTLS: Bool { servers.contains(where: \.usesTLS) }
 }

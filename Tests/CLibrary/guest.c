@@ -182,6 +182,19 @@ static void syncs_at_an_exit(void) {
     stop(&member);
 }
 
+static void call_after_exit_handlers(void) {
+    // From here on, a callback fails the test. This request logs an error before it returns.
+    member.is_closed = true;
+    const char *const invalid[] = {"no region"};
+    OK(holdfast_apply_append(member.plug, 1000, 0, &blue, 1, invalid, 1));
+}
+
+static void runs_no_callback_at_an_exit(void) {
+    // This handler runs after those that holdfast_open registers.
+    atexit(call_after_exit_handlers);
+    start(&member, "state", "");
+}
+
 // Replaces the C library's function, to kill the process just before a snapshot gets its name.
 int rename(const char *from, const char *to) {
     const char *name = strrchr(to, '/');
@@ -239,6 +252,7 @@ int main(int count, char **arguments) {
         {"children", children_inherit_no_descriptor},
         {"files", keeps_the_hosts_files},
         {"sync", syncs_at_an_exit},
+        {"callbacks", runs_no_callback_at_an_exit},
         {"snapshot", removes_a_killed_snapshot},
         {"inotify", members_share_an_inotify_instance},
     };
