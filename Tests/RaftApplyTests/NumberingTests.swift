@@ -152,7 +152,56 @@ import Testing
         withExtendedLifetime(directory) {}
     }
 
+    @Test(
+        "empty queues remember one range from version 11 on, and all while one of them has writes",
+        arguments: [10, 11]
+    )
+    func gaps(version: UInt32) async throws {
+        let directory = try TemporaryDirectory()
+        let machine = try await FailoverStateMachine.open(at: directory.path, cluster: [7], options: .testing())
+        var log = Log(version: version)
+        func rows(draining regions: [RegionID], minutes: ClosedRange<Int64>) async throws -> Int {
+            for minute in minutes {
+                log.write(at: 60_000 * minute, to: ["eu", "ap"])
+                for region in regions { log.execute(.drain(region, max: .max)) }
+            }
+            _ = try await machine.apply(Array(log.entries.dropFirst(Int(machine.applied.index))))
+            return try await machine.store.read { (view) throws(HoldfastError) in
+                Int(try view.count(.seen(try view.regionRow("eu")?.number ?? 0)))
+            }
+        }
+        #expect(try await rows(draining: ["eu"], minutes: 1...20) == 20)
+        // One row has the floor, and one the last range.
+        #expect(try await rows(draining: ["eu", "ap"], minutes: 21...40) == (version == 10 ? 40 : 2))
+        await machine.close()
+        #expect(try StoreCheck.run(StoreReader.open(machine.store.path), .full).findings.map(\.message) == [])
+        withExtendedLifetime(directory) {}
+    }
+
     // MARK: Running plugs
+
+    @Test("shards that are split from one copy never share an origin", arguments: [false, true])
+    func split(isFirstWriteEqual: Bool) async throws {
+        let source = try await HostedPlugs(count: 1)
+        let (backup, copy) = (source.directory.appending("backup"), source.directory.appending("copy"))
+        try source[0].snapshot(to: backup)
+        await source.end()
+        try RaftPlug.copyForRollback(backup, to: copy, epochSeen: 1)
+        var origins: [[RegionID]] = []
+        for half in 0..<2 {
+            let cluster = try await HostedPlugs(count: 0)
+            try await cluster.open(0)
+            try cluster[0].restore(from: copy)
+            try cluster.commit(isFirstWriteEqual ? "k" : "k\(half)", time: Timestamp(milliseconds: Log.start))
+            cluster.connect(0)
+            try await ReplicatedController(cluster[0]).append(key: "proposed", value: "v", to: "eu")
+            try cluster.commit("later")
+            origins.append(try await cluster.writes.map(\.origin))
+            await cluster.end()
+        }
+        // Nothing can tell two entries apart that are equal in everything, but the first session ends that.
+        #expect(zip(origins[0], origins[1]).map { $0 == $1 } == [isFirstWriteEqual, false, false])
+    }
 
     /// Queues one write through an entry of the application and one through a controller, and returns their identities.
     private func write(in cluster: HostedPlugs, time: Timestamp?) async throws -> [WriteIdentity] {

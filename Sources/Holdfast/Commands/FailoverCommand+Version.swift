@@ -6,7 +6,7 @@ private import ReplayStore
 
 extension FailoverCommand {
     /// The newest command version that this build supports.
-    package static let versionMax: UInt32 = 10
+    package static let versionMax: UInt32 = 11
     /// From this version on, an append compares a repeated write with the queued write of the same identity.
     ///
     /// In older versions, the identity alone makes a write a duplicate.
@@ -42,6 +42,10 @@ extension FailoverCommand {
     static let movedAwayMarkVersion: UInt32 = 9
     /// From this version on, the replicas assign identities with a `Numbering`.
     package static let numberingVersion: UInt32 = 10
+    /// From this version on, empty queues forget the gaps in the numbers of an application's writes.
+    package static let forgottenGapsVersion: UInt32 = 11
+    /// From this version on, an application's first write after a restore starts the `Numbering`, if no session has.
+    package static let provisionalNonceVersion: UInt32 = 11
 
     /// The command version that a command needs, and what the refusal says about it.
     package struct RequiredVersion: Sendable {

@@ -139,7 +139,8 @@ package final class ReplicaSession: Sendable {
         }
     }
 
-    private func openIfNeeded() async throws(HoldfastError) -> SessionID {
+    @discardableResult
+    func openIfNeeded() async throws(HoldfastError) -> SessionID {
         if let usableSession { return usableSession }
         do {
             try await opening.acquire()

@@ -97,12 +97,16 @@ struct ReplicaState: Sendable {
         precondition(entry.index > applied.lastCommandIndex, "entry \(entry.index) is executed after \(applied.index)")
         let result: AppliedEntry
         if envelope.kind == CommittedAppend.kind {
+            startNumbering(at: entry)
             try executeCommittedAppend(envelope, at: entry.index, &transaction)
             result = AppliedEntry(index: entry.index, id: nil, outcome: .executed([]))
         } else {
             // A command must see the same queues on each replica, wherever its transaction began.
             try transaction.flushAllSingleWrites()
+            let hadSession = sessions.firstIndex != nil
             let outcome = try executeInSession(envelope, at: entry.index, digest: digest, &transaction)
+            // The first session has a random nonce, which replaces a provisional one.
+            if !hadSession, sessions.firstIndex != nil, hasProvisionalNonces { applied.numbering = nil }
             updateNumbering(after: envelope)
             result = AppliedEntry(index: entry.index, id: envelope.id, outcome: outcome)
         }
@@ -132,8 +136,19 @@ struct ReplicaState: Sendable {
             at: index,
             enqueuedAt: max(time ?? applied.time, applied.time),
             now: applied.time,
-            numbering: applied.numbering
+            numbering: applied.numbering,
+            forgetsGaps: applied.version >= FailoverCommand.forgottenGapsVersion
         )
+    }
+
+    private var hasProvisionalNonces: Bool { applied.version >= FailoverCommand.provisionalNonceVersion }
+
+    /// Derives a provisional nonce from an application's entry that precedes the first session after a restore.
+    ///
+    /// Clusters that were restored from one copy, such as the halves of a split shard, differ in nothing else until then.
+    private mutating func startNumbering(at entry: LogEntry) {
+        guard applied.numbering == nil, hasProvisionalNonces else { return }
+        applied.numbering = Numbering(nonce: XXH3.hash64(entry.command.span) &+ entry.index)
     }
 
     /// Starts the numbering at the command that raises the version or follows a restore, and records new sessions.

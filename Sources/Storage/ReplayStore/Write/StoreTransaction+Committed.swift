@@ -18,6 +18,7 @@ extension StoreTransaction {
     ///   - time: The time from which the age of the writes counts; at least `now`.
     ///   - now: The log's time, by which older entries expire.
     ///   - numbering: The numbering, which has recorded this write; nil if the log has none.
+    ///   - forgetsGaps: Whether queues without entries keep only the last range of the origin's sequence numbers.
     /// - Throws: `HoldfastError`, if the store has failed.
     package mutating func appendCommitted(
         _ writes: [NewWrite],
@@ -25,7 +26,8 @@ extension StoreTransaction {
         at index: UInt64,
         enqueuedAt time: Timestamp,
         now: Timestamp,
-        numbering: Numbering?
+        numbering: Numbering?,
+        forgetsGaps: Bool
     ) throws(HoldfastError) {
         let oversized = writes.count(where: CheckedWrites.isTooLarge)
         var queues: [QueueState] = []
@@ -49,11 +51,15 @@ extension StoreTransaction {
         let first = try committedIdentity(for: valid.count, in: queues, at: time, numbering: numbering)
         let last = first.sequence + UInt64(valid.count - 1)
         let numbered = NewWrite.numbered(valid, from: first)
+        // Each jump of the sequence numbers adds a range. The earlier ranges matter only while one of the queues has
+        // such writes, because a move between the queues must recognise them as duplicates.
+        let isSettled =
+            forgetsGaps
+            && queues.allSatisfy { $0.row.entries == 0 && $0.row.counters.dead == 0 && $0.singles.count == 0 }
         for queue in queues {
             let seen = try deduplicationState(of: queue, origin: first.origin)
             seen.ranges.insert(incarnation: first.incarnation, first: first.sequence, last: last)
-            // Each jump of the sequence numbers adds a range.
-            seen.ranges.trim()
+            seen.ranges.trim(rangesMax: isSettled ? 1 : StoreLimits.seenRangesMax)
             for write in numbered {
                 try bufferSingleWrite(write, enqueuedAt: time, in: queue)
                 queue.tally.accept(1, bytes: write.rawBytes)

@@ -17,6 +17,9 @@ extension Recorder {
         #if !RELEASE_1_3_0
         try await commitWithJumps()
         #endif
+        #if !RELEASE_1_3_0 && !RELEASE_1_4_0
+        try await commitToEmptyQueues()
+        #endif
         try await commitWithEachKindOfTime()
         try await commitBeyondLimits()
         try await commitUnqueuedWrites()
@@ -34,6 +37,15 @@ extension Recorder {
             for regions: [RegionID] in [["eu"], ["eu", "ap"]] {
                 try await commit(to: regions, time: start.advanced(by: writeAt))
             }
+        }
+    }
+
+    /// Shows that the gaps in an origin's numbers are forgotten only once all of its queues are empty.
+    private func commitToEmptyQueues() async throws {
+        for regions: [RegionID] in [["eu"], ["ap"], ["eu", "ap"]] {
+            for region in regions { try await run(.drain(region, max: .max)) }
+            try await openSession(nonce: 9, wallTime: now)
+            try await commit(to: ["eu", "ap"])
         }
     }
 
