@@ -150,11 +150,13 @@ struct UnsyncedCalls {
             code: .logConflict,
             message:
                 "The call for log index \(index) was not on disk when this member was restarted, and the application "
-                + "\(mistake). After a restart, it must repeat every call after the plug's durable index, which is "
-                + "\(durableIndex), with the same arguments. The member has stopped, and its "
-                + "store is intact. Correct the application, and restart the member. If the log no longer has those "
-                + "entries, wipe this member, so that it receives a snapshot from one that runs. If all members have "
-                + "stopped, choose one, and delete the file \(Self.fileName) in its plug's directory. "
+                + "\(mistake). The member has stopped, and its store is intact. There are two possible causes. If the "
+                + "volumes were restored or the quorum was recovered, the engine's log has gone back: delete the file "
+                + "\(Self.fileName) in this plug's directory, restart the member, and follow 'Recover from a lost "
+                + "quorum' in the manual. Otherwise the application does not repeat every call after the plug's durable "
+                + "index, which is \(durableIndex), with the same arguments: correct it, and restart the member. If the "
+                + "log no longer has those entries, wipe this member, so that it receives a snapshot from one that "
+                + "runs. If all members have stopped, choose one, and delete that file there. "
                 + HoldfastError.continueAloneAdvice
         )
     }
