@@ -213,6 +213,13 @@ groups:
           summary: "Replica {{ $labels.instance }} has stopped after an error. It queues and delivers nothing until it is restarted."
           page: Runbook.md#a-member-has-stopped
 
+      - alert: HoldfastRestoreIgnored
+        expr: holdfast_restore_ignored == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The application on {{ $labels.instance }} has restored an older snapshot without a rollback. The regions may have different data."
+          page: Runbook.md#a-restore-was-ignored
+
       - alert: HoldfastLogUnreachable
         expr: holdfast_log_reachable == 0
         for: 1m

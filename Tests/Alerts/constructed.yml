@@ -144,6 +144,24 @@ tests:
       - expr: max by (alertname, instance) (max_over_time(ALERTS{alertstate="firing"}[1h]))
         eval_time: 8m
         exp_samples: [{"labels": "{alertname=\"HoldfastReplicaStopped\", instance=\"n1\"}", "value": 1}]
+  - name: a plug ignores a restore, until the cluster is rolled back
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_restore_ignored{job="holdfast",instance="n1"}', values: '0x1 1x2 0x2'}
+    alert_rule_test:
+      - {alertname: HoldfastRestoreIgnored, eval_time: 1m, exp_alerts: []}
+      - alertname: HoldfastRestoreIgnored
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: holdfast, instance: n1}
+            exp_annotations:
+              summary: "The application on n1 has restored an older snapshot without a rollback. The regions may have different data."
+              page: Runbook.md#a-restore-was-ignored
+      - {alertname: HoldfastRestoreIgnored, eval_time: 6m, exp_alerts: []}
+    promql_expr_test:
+      - expr: max by (alertname, instance) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 6m
+        exp_samples: [{"labels": "{alertname=\"HoldfastRestoreIgnored\", instance=\"n1\"}", "value": 1}]
   - name: all members record the same unqueued writes, which cause one alert until an operator clears the record
     interval: 1m
     input_series:

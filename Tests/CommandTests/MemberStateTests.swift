@@ -37,6 +37,32 @@ import Testing
         }
     }
 
+    @Test("doctor fails for a member that has ignored a restore") func ignoredRestore() async throws {
+        let directory = try TemporaryDirectory()
+        try await SingleMember.run { member in
+            try await member.configure()
+            let backup = directory.appending("backup")
+            try await beside { try member.plug.snapshot(to: backup) }
+            try member.put("k", to: "eu")
+            try await beside { try member.plug.restore(from: backup) }
+            let outcome = try await member.tool("doctor")
+            #expect(outcome.status == 1 && outcome.output.contains("a-restore-was-ignored"))
+            #expect(try await metrics(member).contains("holdfast_restore_ignored 1"))
+        }
+    }
+
+    @Test("doctor warns until the command version is raised") func version() async throws {
+        try await SingleMember.run { member in
+            let configuration = FailoverConfiguration(local: "us", regions: ["us", "eu"])
+            let command = FailoverCommand.configure(configuration, limits: nil, force: false, ifEpoch: nil)
+            _ = try await ReplicaSession(member.plug.replica).execute(command)
+            let before = try await member.tool("doctor")
+            #expect(before.status == 0 && before.output.contains("raise-version"))
+            try await ReplicatedController(member.plug).raiseVersion(members: 1)
+            #expect(try await !member.tool("doctor").output.contains("raise-version"))
+        }
+    }
+
     @Test("doctor warns of a member whose engine commits nothing") func noQuorum() async throws {
         try await SingleMember.run { member in
             try await member.configure()

@@ -37,8 +37,8 @@ final class HostedPlugs: Sendable {
     func failure(of member: Int) -> HoldfastError? { self[member].replica.stateMachine.failure }
 
     /// Opens a member, and repeats the plugs' own entries after its durable index.
-    func open(_ member: Int) async throws {
-        let plug = try await Plugs.open(path(member), "m\(member)")
+    func open(_ member: Int, _ change: (inout ReplicaOptions) -> Void = { _ in }) async throws {
+        let plug = try await Plugs.open(path(member), "m\(member)", change: change)
         state.withLock { state in
             let durableIndex = plug.durableIndex
             for entry in state.entries where entry.index > durableIndex { plug.apply(entry.command, at: entry.index) }

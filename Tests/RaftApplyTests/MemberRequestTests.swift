@@ -54,6 +54,7 @@ import Testing
             try await Self.ask("look {}", target)
             return try await members() == ["m0", "m1"]
         }
+        #expect(try await Self.ask(#"forget {"member":"m9"}"#, target).optional("warning", String.self) != nil)
         #expect(await Self.refusal(#"forget {"member":""}"#, target) == .malformedRequest)
 
         #expect(target.commandVersion < FailoverCommand.versionMax)
@@ -64,6 +65,28 @@ import Testing
             let (position, digest) = try await plugs[1].replica.stateMachine.digest()
             return try status.required("applied") == position.index && status.required("digest") == digest
         }
+        await plugs.end()
+    }
+
+    @Test("after a restart, an upgrade is not completed while a member may be down") func absent() async throws {
+        let plugs = try await HostedPlugs(count: 0)
+        for member in 0..<2 { try await plugs.start(member) }
+        // Without `configure`, which raises the version of a new deployment, the log stays at the first one.
+        let command = FailoverCommand.configure(Replicas.configuration, limits: nil, force: false, ifEpoch: nil)
+        _ = try await ReplicaSession(plugs[0].replica).execute(command)
+        await plugs.end()
+        for member in 0..<2 { try await plugs.open(member) { $0.proposalMilliseconds = 4000 } }
+        for member in 0..<2 { plugs.connect(member) }
+        let target = ReplicatedController(plugs[0]).target
+        try await until { try await target.memberStatus().required("members") == ["m0", "m1"] }
+        func notices() async throws -> [String] { try await Self.ask("health {}", target).optional("notices") ?? [] }
+        #expect(try await notices().count == 1)
+        async let guessed = Self.refusal("raise-version {}", target)
+        async let stated = Self.refusal(#"raise-version {"members":3}"#, target)
+        #expect(await [guessed, stated] == [.illegalTransition, .illegalTransition])
+        try await until { (try? await Self.ask(#"raise-version {"members":2}"#, target)) != nil }
+        #expect(target.commandVersion == FailoverCommand.versionMax)
+        #expect(try await notices() == [])
         await plugs.end()
     }
 

@@ -19,12 +19,32 @@ import Testing
         try cluster.restore(backup)
         #expect(try await cluster.entries.count == 9)
         #expect(cluster.logged.count("An older snapshot was ignored") == 2)
+        for plug in cluster.plugs { #expect(await ReplicatedController(plug).health().hasIgnoredRestore) }
         try cluster.restore(try cluster.copy(backup))
+        for plug in cluster.plugs { #expect(await !ReplicatedController(plug).health().hasIgnoredRestore) }
         try await cluster.controller.append([Replicas.write(5), Replicas.write(7)], to: "eu", ifEpoch: 1)
         #expect(try await cluster.entries.map(\.write) == [1, 2, 3, 4, 5, 7].map { Replicas.write($0) })
         #expect(try await cluster.controller.statistics().filter(\.needsResync).map(\.region) == ["ap", "eu"])
         #expect(cluster.logged.count("The rollback has taken the epoch back") == 0)
         #expect(try await cluster.end())
+    }
+
+    @Test("an ignored restore outlasts a restart, and the restore at a start causes none") func ignored() async throws {
+        let cluster = try await HostedPlugs(count: 2)
+        let backup = cluster.directory.appending("backup")
+        try cluster[0].snapshot(to: backup)
+        try cluster.commit("later")
+        try cluster[0].restore(from: backup)
+        await cluster.end()
+        var concerns: [Int] = []
+        for member in 0..<2 {
+            let plug = try await Plugs.open(cluster.path(member), "m\(member)")
+            plug.apply([], at: plug.durableIndex)
+            try plug.restore(from: backup)
+            concerns.append(await ReplicatedController(plug).health().concerns.count { $0.contains("restore") })
+            await plug.close()
+        }
+        #expect(concerns == [1, 0])
     }
 
     @Test("no command with a position from before a rollback has an effect, even after a second one") func late()

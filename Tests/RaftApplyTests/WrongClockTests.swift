@@ -1,4 +1,5 @@
 import Holdfast
+import HoldfastPlatform
 import HoldfastTesting
 import RaftApply
 import RegionFailover
@@ -14,6 +15,39 @@ import Testing
         var wallMilliseconds: Int64 { SystemTime().wallMilliseconds + WrongClockTests.day }
         var elapsedMilliseconds: Int64 { SystemTime().elapsedMilliseconds }
         func sleep(milliseconds: Int64) async throws { try await SystemTime().sleep(milliseconds: milliseconds) }
+    }
+
+    /// A clock that is a day ahead, and on which ten seconds pass in half a second.
+    private struct HurriedClock: TimeSource {
+        private let start = SystemTime().elapsedMilliseconds
+        private let wallAtStart = FastClock().wallMilliseconds
+
+        var wallMilliseconds: Int64 { wallAtStart + elapsedMilliseconds }
+        var elapsedMilliseconds: Int64 { 20 * (SystemTime().elapsedMilliseconds - start) }
+        func sleep(milliseconds: Int64) async throws { try await SystemTime().sleep(milliseconds: milliseconds / 20) }
+    }
+
+    @Test("the only plug of a cluster makes up its downtime", .timeout(minutes: 2)) func lonePlug() async throws {
+        let cluster = try await HostedPlugs(count: 1)
+        await cluster.end()
+        let machine = try await FailoverStateMachine.open(at: cluster.path(0), cluster: [7], options: .small)
+        var options = ReplicaOptions(name: "m0")
+        (options.proposalMilliseconds, options.logger) = (12_000_000, .silent)
+        let clock = HurriedClock()
+        let plug = RaftPlug(machine, options: options, time: clock)
+        let lastIndex = Lock(plug.durableIndex)
+        plug.connect { entry in
+            lastIndex.withLock { index in
+                index += 1
+                plug.apply(entry, at: index)
+            }
+        }
+        try await until {
+            try await ReplicatedController(plug).checkDigest()
+            return machine.time.milliseconds > clock.wallMilliseconds - Self.day / 2
+        }
+        await plug.close()
+        withExtendedLifetime(cluster) {}
     }
 
     /// Two replicas with a deployment, and a third whose clock is a day ahead.

@@ -51,7 +51,7 @@ extension StoreView {
     }
 
     /// The command version in use; a replica keeps an older one until the upgrade of its cluster is complete.
-    private func commandVersion() throws(HoldfastError) -> UInt32 {
+    package func commandVersion() throws(HoldfastError) -> UInt32 {
         guard superblock.mode != .local else { return FailoverCommand.versionMax }
         guard let fields = try row(RaftRows.appliedKey, in: .raft) else { return RaftRows.Applied().version }
         return try format("The applied index") { () throws(FormatError) in

@@ -239,6 +239,7 @@ struct Diagnostics {
                         + "\(Advice.siblingPath(store, "-restored")) --yes"
                 )
             }
+            if superblock.backedUp == nil, PlugSnapshot.opened == nil { try checkCommandVersion(reader) }
             if superblock.backedUp == nil { checkFreePages(reader, fileBytes: UInt64(size)) }
             if !place.isRemote, superblock.backedUp == nil, PlugSnapshot.opened == nil { checkCopyOnWrite() }
             if !place.isRemote { checkClock(state) }

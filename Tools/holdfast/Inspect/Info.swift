@@ -118,7 +118,8 @@ struct Info: ParsableCommand {
                 space: try view.space(),
                 fileBytes: size,
                 isOpen: user != nil,
-                member: MemberState(place, staleness)
+                member: MemberState(place, staleness),
+                hasIgnoredRestore: place.hasIgnoredRestore
             )
         }
         let output = Output()

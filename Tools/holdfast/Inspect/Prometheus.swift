@@ -36,6 +36,7 @@ struct StoreExposition {
     var isOpen: Bool
     /// The state of the replica in the directory; nil for any other store.
     var member: MemberState?
+    var hasIgnoredRestore: Bool
 
     /// The metrics in the Prometheus text format, which depends only on the store's state and the current time.
     var text: String {
@@ -44,6 +45,7 @@ struct StoreExposition {
         for name in ToolMetricName.allCases { exposition.add(name.rawValue, .gauge, help: name.help, samples(name)) }
         if let member {
             exposition.add(.stopped, member.failure != nil)
+            if hasIgnoredRestore { exposition.add(.restoreIgnored, true) }
             if let isReachable = member.isLogReachable { exposition.add(.logReachable, isReachable) }
         }
         return exposition.text

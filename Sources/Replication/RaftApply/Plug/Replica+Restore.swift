@@ -27,7 +27,10 @@ extension Replica {
             (copy) throws(HoldfastError) in try file.copyStore(from: path, to: copy)
         }
         guard isInstalled else {
-            if isRunning, file.manifest.index < stateMachine.applied.index { logIgnored(file.manifest) }
+            if engine.hasDeliveredCommand.withLock({ $0 }), file.manifest.index < stateMachine.applied.index {
+                engine.mayHaveIgnoredRestore.withLock { $0 = true }
+                recordIgnored(file.manifest)
+            }
             // The snapshot has no new command, but the engine will not deliver the other entries that it covers.
             let covered = max(file.manifest.index, file.processedIndex ?? 0)
             guard covered > stateMachine.holder.durableIndex.withLock({ $0 }) else { return }
@@ -39,6 +42,10 @@ extension Replica {
         if stateMachine.holder.rolledBackAt != before.rolledBackAt || file.isRollback && isRunning {
             abandonHistory()
             logRollback(replacing: before)
+        }
+        // A rollback marks the regions, so the record has served its purpose.
+        if file.isRollback || stateMachine.holder.rolledBackAt != before.rolledBackAt {
+            stateMachine.directory.clearIgnoredRestore()
         }
         engine.snapshotInstalled(through: stateMachine.applied.index)
         notifyStateReplaced()
@@ -54,7 +61,14 @@ extension Replica {
         leases.restartWait()
     }
 
-    private func logIgnored(_ manifest: SnapshotManifest) {
+    /// Whether the application has gone back to a snapshot that this member has ignored, and no rollback has followed.
+    package var hasIgnoredRestore: Bool {
+        guard case .callbacks(let engine) = source, engine.mayHaveIgnoredRestore.withLock({ $0 }) else { return false }
+        return FailoverStateMachine.hasIgnoredRestore(at: stateMachine.directory.path)
+    }
+
+    private func recordIgnored(_ manifest: SnapshotManifest) {
+        stateMachine.directory.markIgnoredRestore(of: manifest.index, applied: stateMachine.applied.index)
         options.logger.warning(
             "An older snapshot was ignored; to roll back to it, restore the result of copyForRollback",
             metadata: ["holdfast.index": "\(manifest.index)", "holdfast.applied": "\(stateMachine.applied.index)"]

@@ -135,9 +135,10 @@ package struct MemberTable: Sendable {
     ///
     /// After an outage of the engine, all others seem gone until their first reports arrive. Their silence therefore
     /// counts only if the observer could report meanwhile.
-    var isAlone: Bool {
-        live.map(\.member) == [observer] && (others.isEmpty || reportingMilliseconds >= Self.silentMillisecondsMax)
-    }
+    var isAlone: Bool { live.map(\.member) == [observer] && (others.isEmpty || hasListenedForOthers) }
+
+    /// Whether the observer's own reports have been arriving for so long that any running member's would have too.
+    var hasListenedForOthers: Bool { reportingMilliseconds >= Self.silentMillisecondsMax }
 
     /// Whether the member's reports arrive on time.
     ///

@@ -24,6 +24,13 @@ extension Replica {
         )
     }
 
+    /// Whether the log uses an older command version, although no member is known to need it.
+    private var isVersionDue: Bool {
+        let newest = FailoverCommand.versionMax
+        return stateMachine.version < newest
+            && condition.withLock { $0.table.members.allSatisfy { $0.report.knownVersion >= newest } }
+    }
+
     /// The health of the store and of the regions as this member has applied them; updates the regions' gauges.
     func deploymentHealth() async -> Health {
         guard let machine = stateMachine.machine else {
@@ -32,6 +39,8 @@ extension Replica {
         var health = await Health(stateMachine.store, machine, consumers, gauges, now: clock.now.time)
         health.failure = stateMachine.failure ?? health.failure ?? logOutage
         health.record(withoutLeaseRequests: regionsWithoutLeaseRequests, machine)
+        health.hasIgnoredRestore = hasIgnoredRestore
+        health.isVersionDue = isVersionDue
         health.outbox = outbox.withLock { $0 }?.status
         do throws(HoldfastError) {
             try checkNotWaitingForSpace()
@@ -48,6 +57,7 @@ extension Replica {
         guard store.options.metrics.needsGauges else { return }
         gauges.report(.stopped, stateMachine.failure != nil)
         gauges.report(.logReachable, logOutage == nil)
+        if isPlug { gauges.report(.restoreIgnored, hasIgnoredRestore) }
         for gauge in outbox.withLock({ $0 })?.status.gauges ?? [] { gauges.report(gauge.name, gauge.value) }
         _ = await deploymentHealth()
         guard let queues = try? await store.statistics(), let limits = try? await store.totalLimits() else { return }

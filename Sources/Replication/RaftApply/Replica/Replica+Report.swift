@@ -10,9 +10,8 @@ extension Replica {
     ///
     /// If a round is overdue, the member reports without it. The other members thus learn what is wrong with this one,
     /// and it learns whether one of them can take over.
-    func exchangeReports(_ rounds: StoreRounds, isRestart: Bool) async -> HoldfastError? {
+    func exchangeReports(_ rounds: StoreRounds) async -> HoldfastError? {
         var version: UInt64 = 0
-        var firstReportAt: Int64?
         while true {
             let overdue = options.maintenanceMilliseconds + options.maintenanceMilliseconds / 2
             await rounds.ended.wait(for: nil, after: version, atMost: overdue, by: clock.source.coarse)
@@ -27,12 +26,9 @@ extension Replica {
                 }
                 try await engine.report(makeReport(stored))
                 let now = clock.steadyMilliseconds
-                condition.withLock { $0.reportedAt = now }
-                firstReportAt = firstReportAt ?? now
+                condition.withLock { ($0.reportedAt, $0.firstReportedAt) = (now, $0.firstReportedAt ?? now) }
                 let reports = try await readMembers().members.map(\.report)
-                let listened = now - (firstReportAt ?? now)
-                let mayLack = mayLackMembers(knowing: reports.count, after: listened, isRestart: isRestart)
-                try compareDigests(stored.digests, reports, mayLackMembers: mayLack)
+                try compareDigests(stored.digests, reports, mayLackMembers: mayLackMembers(knowing: reports.count))
                 await follower?.discardHistoryIfDue()
             } catch {
                 guard error.isOutage else { return stateMachine.stop(error) }
@@ -74,8 +70,6 @@ extension Replica {
         // A plug rebuilds the reports from the log, and has all earlier ones only once its own report has come back.
         let isComplete = condition.withLock { $0.reportedAt != nil }
         let reports = try await engine.members()
-        // For the same reason, it may know only its own report, which must not count as a majority.
-        let votesMin = if case .callbacks = source { 2 } else { 1 }
         let applied = stateMachine.applied.index
         return condition.withLock { condition in
             let (now, wall) = (clock.steadyMilliseconds, clock.source.wallMilliseconds)
@@ -84,6 +78,8 @@ extension Replica {
             condition.recordBacklog(applied: applied, now: now)
             let table = condition.table
             if isComplete, table.isAlone { clock.acceptPauses() }
+            // A plug may know only its own report at first, which counts as a majority only once no other has followed.
+            let votesMin = isPlug && !table.hasListenedForOthers ? 2 : 1
             let agreed = table.majorityOffset(own: wall - clock.steadyMilliseconds, votesMin: votesMin)
             clock.setWallClockBounds(majority: agreed, peers: table.peerOffset)
             admission.withLock { $0.update(table.live) }

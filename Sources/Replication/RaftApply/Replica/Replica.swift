@@ -81,6 +81,8 @@ public final class Replica: Sendable {
     let leases: LeaseTracker
     let primaryChanges: PrimaryChanges
     let whileLeading: (@Sendable (Replica) async throws -> Void)?
+    /// Whether the member had a state when it was created.
+    let isRestart: Bool
 
     // State that must agree shares one lock, and its type states the invariant. Only `admission` is ever taken while
     // another of these is held.
@@ -97,6 +99,8 @@ public final class Replica: Sendable {
     let servedBatches = Lock<[RegionID: ServedBatch]>([:])
     /// Set once this plug is one region's outbox.
     let outbox = Lock<Outbox?>(nil)
+
+    package var isPlug: Bool { follower == nil }
 
     /// The reader of the log; nil for a plug.
     var follower: LogFollower? {
@@ -186,6 +190,7 @@ public final class Replica: Sendable {
         self.engine = engine
         self.source = source
         self.options = options
+        isRestart = stateMachine.applied.index > 0
         gauges = StoreGauges(stateMachine.store.options.metrics)
         leases = LeaseTracker(time)
         primaryChanges = PrimaryChanges(options.logger)
@@ -212,12 +217,9 @@ public final class Replica: Sendable {
             }
             // A plug applies entries on a thread of its own. If the disk blocks it, the other tasks must go on.
             let executor: (any TaskExecutor)? = if case .callbacks = source { globalConcurrentExecutor } else { nil }
-            let initialIndex = stateMachine.applied.index
-            let status = StoreRounds(synced: initialIndex)
+            let status = StoreRounds(synced: stateMachine.applied.index)
             group.addTask(executorPreference: executor) { await self.runStoreMaintenance(status) }
-            group.addTask(executorPreference: executor) {
-                await self.exchangeReports(status, isRestart: initialIndex > 0)
-            }
+            group.addTask(executorPreference: executor) { await self.exchangeReports(status) }
             group.addTask(executorPreference: executor) { await self.runElectionLoop() }
             for loop in [assessCondition, watchRegions, requestDigests] {
                 group.addTask(executorPreference: executor) {

@@ -24,6 +24,8 @@ struct ReplicaDirectory: Sendable {
     static let divergedMarker = "DIVERGED"
     /// The file that says why the replica has stopped, until it is opened again.
     fileprivate static let stoppedMarker = "REPLICA_STOPPED"
+    /// The file that records that a running plug has ignored an older snapshot, until a rollback.
+    fileprivate static let ignoredRestoreMarker = "RESTORE_IGNORED"
     private static let storePrefix = "store-"
     /// The name prefix of a damaged or diverged store that the replica no longer uses, but keeps for diagnosis.
     private static let setAsidePrefix = "set-aside-"
@@ -164,6 +166,16 @@ struct ReplicaDirectory: Sendable {
 
     func clearStopped() { try? FileSystem.remove(path + "/" + Self.stoppedMarker) }
 
+    // MARK: Recording an ignored restore
+
+    /// Records the restore; the engine's restore must not fail for that, and the log has a warning too.
+    func markIgnoredRestore(of index: UInt64, applied: UInt64) {
+        let text = "A snapshot of index \(index) was ignored, because index \(applied) had been applied.\n"
+        try? write(text, to: Self.ignoredRestoreMarker)
+    }
+
+    func clearIgnoredRestore() { try? FileSystem.remove(path + "/" + Self.ignoredRestoreMarker) }
+
     // MARK: Recovering from a damaged or diverged state
 
     /// The reason why the replica must install a snapshot before it can continue; nil if it needs none.
@@ -211,6 +223,11 @@ struct ReplicaDirectory: Sendable {
 }
 
 extension FailoverStateMachine {
+    /// Whether the plug in the directory at `path` has ignored a restore while it ran, and was not rolled back since.
+    package static func hasIgnoredRestore(at path: String) -> Bool {
+        FileSystem.exists(path + "/" + ReplicaDirectory.ignoredRestoreMarker)
+    }
+
     /// Why the replica in the directory at `path` has stopped; nil if it has not, or has been opened again since.
     package static func recordedFailure(at path: String) -> String? {
         let markers = [ReplicaDirectory.stoppedMarker, ReplicaDirectory.divergedMarker, ReplicaDirectory.marker]

@@ -162,6 +162,7 @@ extension ReplicaBackend {
     fileprivate func addState(to exposition: inout Exposition) {
         exposition.add("holdfast_replica_applied_index", "The index of the last applied log entry.", appliedIndex)
         exposition.add(.stopped, failure != nil)
+        if replica.isPlug { exposition.add(.restoreIgnored, replica.hasIgnoredRestore) }
         exposition.add("holdfast_replica_leading", "1 while this replica is the leader.", replica.isLeading ? 1 : 0)
     }
 

@@ -57,6 +57,7 @@ extension RegionStatus {
 package enum ReplicaMetricName: String, CaseIterable, Sendable {
     case stopped = "holdfast_replica_stopped"
     case logReachable = "holdfast_log_reachable"
+    case restoreIgnored = "holdfast_restore_ignored"
     case leaseHeld = "holdfast_lease_held"
     case leaseWaitsForBacklog = "holdfast_lease_waits_for_backlog"
 
@@ -64,6 +65,7 @@ package enum ReplicaMetricName: String, CaseIterable, Sendable {
         switch self {
         case .stopped: "1 if the replica has stopped; its log has the reason."
         case .logReachable: "1 while the replicated log accepts writes from this replica."
+        case .restoreIgnored: "1 if the application has restored an older snapshot, which this plug has ignored."
         case .leaseHeld: "1 while this member of an outbox may begin writes."
         case .leaseWaitsForBacklog: "1 while the region has been promoted, and waits for the previous primary's writes."
         }

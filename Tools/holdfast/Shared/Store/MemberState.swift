@@ -48,3 +48,8 @@ enum MemberState {
         }
     }
 }
+
+extension StoreLocation {
+    /// Whether this is the directory of a plug that has ignored a restore, and was not rolled back since.
+    var hasIgnoredRestore: Bool { isReplica && FailoverStateMachine.hasIgnoredRestore(at: socket) }
+}
