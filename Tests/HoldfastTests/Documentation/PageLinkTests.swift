@@ -11,7 +11,9 @@ import Testing
         let examples = try FileManager.default.contentsOfDirectory(atPath: Tool.source("Examples").path)
             .filter { $0 != "README.md" }
         var count = 0
-        for folder in [".", "Documentation", "Benchmarks", "Examples", "Tools"] + examples.map({ "Examples/\($0)" }) {
+        for folder in [".", "Documentation", "Benchmarks", "Examples", "Tests", "Tools"]
+            + examples.map({ "Examples/\($0)" })
+        {
             for name in try Self.pages(in: folder) {
                 for link in try MarkdownPage(Tool.source("\(folder)/\(name)")).links {
                     count += 1
