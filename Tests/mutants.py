@@ -876,8 +876,8 @@ MUTANTS = [
     (
         "emergency: raise-version trusts the reports after a restart",
         REPLICA + "ReplicatedController+Version.swift",
-        "!isRaised &&",
-        "!ON && @",
+        "replica.mayLackMembers(knowing: reports.count)",
+        "(!ON && @)",
         "MemberRequestTests/absent",
     ),
     (
