@@ -28,7 +28,7 @@ extension FailoverCommand {
                 in: &transaction
             )
         }
-        guard transaction.core.failover != nil else {
+        guard transaction.failover != nil else {
             throw HoldfastError(
                 code: .notConfigured,
                 message: "The log has no deployment yet. Configure it first: 'configure' names its regions."
@@ -191,13 +191,12 @@ extension FailoverCommand {
         version: UInt32,
         in transaction: inout StoreTransaction
     ) throws(HoldfastError) -> FailoverOutcome {
-        guard transaction.core.failover != nil else {
+        guard transaction.failover != nil else {
             let first = try mappingFailoverErrors { () throws(FailoverError) in
                 try FailoverMachine(configuration: new, now: now)
             }
             try transaction.checkShares(new, limits)
-            transaction.core.failover = FailoverState(first, stored: nil, time: nil)
-            transaction.core.epoch = first.epoch
+            transaction.failover = FailoverState(first, stored: nil, time: nil)
             try transaction.reconfigure(new, limits, continuesPositions: false, now: now)
             return .events([])
         }
@@ -242,7 +241,7 @@ extension FailoverCommand.PendingChangeStep {
 extension StoreTransaction {
     /// The acting primary and the epoch, including the uncommitted changes of this transaction.
     var currentLead: Lead {
-        guard let failover = core.failover else { preconditionFailure("a store without a deployment has no primary") }
+        guard let failover else { preconditionFailure("a store without a deployment has no primary") }
         return Lead(failover.working)
     }
 
@@ -261,7 +260,7 @@ extension StoreTransaction {
                 to: regions,
                 ifEpoch: ifEpoch,
                 enqueuedAt: now,
-                codec: core.codec,
+                codec: codec,
                 duplicateRule: rule
             )
         } catch {
@@ -273,11 +272,11 @@ extension StoreTransaction {
 
     /// Throws `staleEpoch` if the caller's expected epoch is not the current one.
     func checkEpoch(_ expected: UInt64?) throws(HoldfastError) {
-        try core.failover?.decide { (machine) throws(FailoverError) in try machine.checkEpoch(expected) }
+        try failover?.decide { (machine) throws(FailoverError) in try machine.checkEpoch(expected) }
     }
 
     func check(_ context: FailoverCommand.Context) throws(HoldfastError) {
-        if let machine = core.failover?.working { try context.check(machine) }
+        if let machine = failover?.working { try context.check(machine) }
     }
 
     /// Runs a command of the failover machine, changes the queues accordingly, and records the events.
@@ -290,19 +289,16 @@ extension StoreTransaction {
         _ body: (inout FailoverMachine, [RegionID: QueueSummary]) throws(FailoverError) -> FailoverOutcome,
         then: (inout StoreTransaction) throws(HoldfastError) -> Void = { (_) throws(HoldfastError) in }
     ) throws(HoldfastError) -> FailoverOutcome {
-        guard let failover = core.failover else { preconditionFailure("a store without a deployment has no machine") }
         var pending = try summaries(now: now)
         if try wal() != nil {
             for region in regions {
                 pending[region]?.isStuck = WALState.isStuck(after: try queue(region).row.attempts, version: version)
             }
         }
-        let (outcome, epoch, changesLeases) = try failover.decide { (machine) throws(FailoverError) in
+        let (outcome, changesLeases) = try updateMachine { (machine) throws(FailoverError) in
             let before = machine.leases
-            return (try body(&machine, pending), machine.epoch, machine.leases != before)
+            return (try body(&machine, pending), machine.leases != before)
         }
-        // Later appends in the same transaction are checked against the new epoch.
-        core.epoch = epoch
         // If the state machine has changed, mark the transaction as changed, so that a later error aborts it.
         if !outcome.events.isEmpty || changesLeases { forceCommit() }
         do throws(HoldfastError) {

@@ -90,7 +90,7 @@ public final class RegionFailoverController: Sendable {
             for region in configuration.regions { try transaction.addRegion(region, limits: limits) }
             transaction.setClock(storeClock)
             let state = FailoverState(machine, stored: nil, time: clock)
-            transaction.core.failover = state
+            transaction.failover = state
             return state
         }
         return RegionFailoverController(store, state, clock)
@@ -145,7 +145,7 @@ public final class RegionFailoverController: Sendable {
                 transaction.forceCommit()
             }
             let state = FailoverState(machine, stored: stored, time: clock)
-            transaction.core.failover = state
+            transaction.failover = state
             return (state, clock)
         }
         return RegionFailoverController(store, state, clock)

@@ -144,7 +144,7 @@ extension StoreTransaction {
         // After a restore, or a reset of a log that was in use, only the end of the reset would show which databases
         // lack entries. The backup's primary lacks entries too, if a failover has replaced it since.
         let isReplaced =
-            version >= FailoverCommand.formerPrimaryMarkVersion && core.failover?.working.leases.awaitsPrimary == true
+            version >= FailoverCommand.formerPrimaryMarkVersion && failover?.working.leases.awaitsPrimary == true
         if wal.head == nil, wal.isStale || wal.deployment != 0 || isReplaced {
             for region in regions where region != currentLead.region || isReplaced {
                 events += try setNeedsResync(true, of: region, now: now)

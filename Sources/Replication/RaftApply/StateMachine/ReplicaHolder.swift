@@ -60,7 +60,7 @@ final class ReplicaHolder: Sendable {
         while true {
             do throws(HoldfastError) {
                 try await store.transact { (transaction) throws(HoldfastError) in
-                    transaction.core.failover = nil
+                    transaction.failover = nil
                     let state = try ReplicaState(transaction)
                     self.working.withLock { $0 = state }
                 }

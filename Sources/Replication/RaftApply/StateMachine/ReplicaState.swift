@@ -51,7 +51,7 @@ struct ReplicaState: Sendable {
             damaged.code = .needsSnapshot
             throw damaged
         }
-        transaction.core.failover = failover
+        transaction.failover = failover
     }
 
     /// Throws `unknownCommand` if the log uses rules for commands that this program does not know.
@@ -72,7 +72,7 @@ struct ReplicaState: Sendable {
         if applied.numbering != nil { transaction.requireNumberingFeature() }
         (applied.sum, applied.stagedBytes) = (sessions.sum, sessions.stagedBytes)
         try transaction.put(applied.encoded(), key: RaftRows.appliedKey, in: .raft)
-        (failover, queueBytes) = (transaction.core.failover, transaction.queueBytes)
+        (failover, queueBytes) = (transaction.failover, transaction.queueBytes)
         capacity = QueueCapacity(transaction)
         unqueued = transaction.unqueued
     }

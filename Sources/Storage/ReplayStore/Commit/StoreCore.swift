@@ -1,7 +1,7 @@
 private import Dispatch
 internal import HoldfastLMDB
 internal import HoldfastPlatform
-package import HoldfastZstd
+internal import HoldfastZstd
 internal import RegionFailover
 internal import ReplayFormat
 
@@ -11,12 +11,12 @@ internal import ReplayFormat
 /// transaction. Only the ``Transactor`` uses it, so it needs no lock; readers use ``catalog`` instead. Transactions
 /// modify this state in place. To roll one back, ``rollBack()`` restores the last committed memtable and rebuilds the
 /// caches from it.
-package final class StoreCore {
+final class StoreCore {
     let environment: Environment
     /// Reserves disk space for writes.
     let space: SpaceAllocator
     let options: StoreOptions
-    package let codec: FrameCodec
+    let codec: FrameCodec
     var superblock: Superblock
     let checkpointedRows: TransactionRows
     /// The empty tables of queues that were removed before the store was opened.
@@ -42,18 +42,12 @@ package final class StoreCore {
     /// The most recently used queue, cached because the next call is usually for the same region.
     private var lastQueue: QueueState?
     /// The fencing epoch, cached so that an append with a stale epoch can be rejected.
-    package var epoch: UInt64 = 0
+    var epoch: UInt64 = 0
     /// The limits on all queues together.
     var totalLimits = TotalLimits.unlimited
     /// The failover machine; nil for a replica's store whose log has configured no deployment yet.
-    package var failover: FailoverState? { didSet { updateHistoryCapacity() } }
-    /// The maximum number of failover events that the history retains.
-    var historyCapacity = 0
-    var nextEvent: UInt64 = 1
-    var historyCount: UInt64 = 0
-    /// The latest changes of the acting primary, of regions' states and of the configuration, which are kept longer
-    /// than the history.
-    var retainedChanges = RetainedChanges()
+    var failover: FailoverState? { didSet { updateHistoryCapacity() } }
+    var history = EventHistory()
     /// Whether the rows of requeued entries are valid; if not, the first change rewrites them.
     var requeues = RequeueValidity.valid(trace: nil)
     /// The error for an append that would store new writes while the disk is full; nil if the disk has space.
@@ -235,7 +229,7 @@ package final class StoreCore {
         catalog.withLock { $0.abortBackgroundCheckpoint() }
     }
 
-    private func updateHistoryCapacity() { historyCapacity = failover?.committed.configuration.historyCapacity ?? 0 }
+    private func updateHistoryCapacity() { history.capacity = failover?.committed.configuration.historyCapacity ?? 0 }
 
     func beginTransaction() {
         var last = exchange(&running, with: RunningTransaction())
@@ -329,9 +323,9 @@ package final class StoreCore {
     private func loadCachedRows(from view: borrowing StoreView) throws(HoldfastError) {
         superblock = view.superblock
         for (region, row) in try view.regionRows() { queues[region] = QueueState(region, row) }
-        (nextEvent, historyCount) = try view.historyState()
-        retainedChanges = view.retainedChanges()
-        requeues = view.requeueValidity(retainedChanges, queues.values.map(\.row))
+        (history.nextNumber, history.count) = try view.historyState()
+        history.retained = view.retainedChanges()
+        requeues = view.requeueValidity(history.retained, queues.values.map(\.row))
         let epoch = try view.controllerRow(Key.controller(ControllerRows.Name.epoch.rawValue))
         self.epoch =
             try epoch.map { fields throws(HoldfastError) in

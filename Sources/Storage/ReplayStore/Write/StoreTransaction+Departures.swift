@@ -6,7 +6,7 @@ internal import ReplayFormat
 extension StoreTransaction {
     /// Applies `body` to a queue's departure log, whose row is written once, when the transaction ends.
     mutating func logDepartures(from queue: QueueState, _ body: (inout DepartureLog) -> Void) {
-        body(&core.retainedChanges.departures[queue.row.number, default: DepartureLog()])
+        body(&core.history.retained.departures[queue.row.number, default: DepartureLog()])
         queue.hasNewDepartures = true
         markDirty(queue)
     }
@@ -55,7 +55,7 @@ extension StoreTransaction {
     }
 
     mutating func storeDepartures(of queue: QueueState) throws(HoldfastError) {
-        guard let log = core.retainedChanges.departures[queue.row.number] else { return }
+        guard let log = core.history.retained.departures[queue.row.number] else { return }
         try put(log.encoded(), key: DepartureLog.key(queue: queue.row.number), in: .superblock)
     }
 }

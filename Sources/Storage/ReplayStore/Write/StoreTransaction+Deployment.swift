@@ -2,9 +2,30 @@ private import HoldfastBytes
 package import RegionFailover
 package import ReplayFormat
 
-// The changes to queues that accompany commands of the failover state machine.
+// The failover state machine within a transaction, and the changes to queues that accompany its commands.
 
 extension StoreTransaction {
+    /// The failover machine; nil for a replica's store whose log has configured no deployment yet.
+    package var failover: FailoverState? {
+        get { core.failover }
+        nonmutating set {
+            core.failover = newValue
+            if let newValue { core.epoch = newValue.working.epoch }
+        }
+    }
+
+    /// Runs a command of the failover machine; later appends in this transaction are checked against its new epoch.
+    package func updateMachine<Value: Sendable>(_ body: (inout FailoverMachine) throws(FailoverError) -> Value)
+        throws(HoldfastError) -> Value
+    {
+        guard let failover else { preconditionFailure("a store without a deployment has no machine") }
+        let (value, epoch) = try failover.decide { (machine) throws(FailoverError) in
+            (try body(&machine), machine.epoch)
+        }
+        core.epoch = epoch
+        return value
+    }
+
     /// Throws if the regions' reserved shares of the total queue limit would add up to more than 100 %.
     ///
     /// Only the final configuration is checked, not the intermediate states while queues are added and removed.
@@ -33,7 +54,7 @@ extension StoreTransaction {
         continuesPositions: Bool,
         now: Timestamp
     ) throws(HoldfastError) {
-        core.historyCapacity = new.historyCapacity
+        core.history.capacity = new.historyCapacity
         let wanted = Set(new.regions)
         for region in regions where !wanted.contains(region) {
             let queue = try queue(region)

@@ -167,13 +167,13 @@ extension StoreTransaction {
     mutating func markResyncAfterMove(_ queue: QueueState, now: Timestamp) throws(HoldfastError) {
         guard !queue.row.needsResync else { return }
         _ = try markResync(queue, now: now)
-        core.retainedChanges.markedByMove.insert(queue.row.number)
+        core.history.retained.markedByMove.insert(queue.row.number)
         core.running.retainedChangesAreDirty = true
     }
 
     /// Records that a move is no longer the only cause of a queue's mark.
     mutating func clearMoveAsResyncCause(of queue: QueueState) throws(HoldfastError) {
-        guard core.retainedChanges.markedByMove.remove(queue.row.number) != nil else { return }
+        guard core.history.retained.markedByMove.remove(queue.row.number) != nil else { return }
         // The end of the transaction writes the row again, unless it would be empty.
         try delete(RetainedChanges.markedByMoveKey, in: .superblock)
         core.running.retainedChangesAreDirty = true

@@ -119,7 +119,7 @@ extension StoreTransaction {
         try delete(Key.region(region), in: .regions)
         try delete(Key.replaySettings(region), in: .controller)
         try delete(DepartureLog.key(queue: row.number), in: .superblock)
-        core.retainedChanges.departures[row.number] = nil
+        core.history.retained.departures[row.number] = nil
         try removeRequeues(of: row.number)
         try clearMoveAsResyncCause(of: queue)
         markDirty(queue)

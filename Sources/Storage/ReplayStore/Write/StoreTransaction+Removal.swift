@@ -62,7 +62,7 @@ extension StoreTransaction {
             ? try removeFromHead(step, of: queue, now: now) : try removeLeavingGaps(step, from: queue, now: now)
         // A move announces itself with a step without positions, so that step is recorded too.
         guard count > 0 || step.positions.isEmpty && intent.action == .move else { return 0 }
-        core.retainedChanges.add(Removal(intent, at: now, nextEvent: core.nextEvent, entries: count))
+        core.history.retained.add(Removal(intent, at: now, nextEvent: core.history.nextNumber, entries: count))
         core.running.retainedChangesAreDirty = true
         markDirty(queue)
         // A move also drops the writes that its target has replaced.

@@ -27,7 +27,7 @@ extension StoreTransaction {
             try logRequeues(from: sources, at: result.positions.lowerBound, of: try queue(region))
         }
         if let receipt = requeue.receipt {
-            core.retainedChanges.add(receipt)
+            core.history.retained.add(receipt)
             core.running.retainedChangesAreDirty = true
             forceCommit()
         }
@@ -98,7 +98,7 @@ extension StoreTransaction {
         guard let store = source.store else { return }
         // The receipts usually show that no higher position has arrived, which saves reading all rows for each batch.
         let name = "\(store)/\(source.queue)"
-        let receipts = core.retainedChanges.moves.filter { $0.sourceQueue.prefix { $0 != " " } == name }
+        let receipts = core.history.retained.moves.filter { $0.sourceQueue.prefix { $0 != " " } == name }
         guard receipts.isEmpty || receipts.contains(where: { $0.through > source.position }) else { return }
         try migrateRequeueRows()
         var changed: [RequeueRow] = []
@@ -185,8 +185,8 @@ extension StoreTransaction {
         guard case .replaced(let all) = core.requeues else { return }
         try deleteRequeues(withPrefix: RequeueRow.keyPrefix)
         // That release may also have dropped entries of a queue that a move had marked.
-        if !core.retainedChanges.markedByMove.isEmpty { try delete(RetainedChanges.markedByMoveKey, in: .superblock) }
-        core.retainedChanges.markedByMove = []
+        if !core.history.retained.markedByMove.isEmpty { try delete(RetainedChanges.markedByMoveKey, in: .superblock) }
+        core.history.retained.markedByMove = []
         for number in core.queues.values.map(\.row.number).sorted() {
             try store(all[number] ?? [], after: nil, of: number)
         }
@@ -196,7 +196,7 @@ extension StoreTransaction {
 
     private mutating func storeRequeueTrace() throws(HoldfastError) {
         guard case .valid(let stored) = core.requeues else { preconditionFailure("the rows were not rewritten") }
-        let trace = core.retainedChanges.requeueTrace(core.queues.values.map(\.row))
+        let trace = core.history.retained.requeueTrace(core.queues.values.map(\.row))
         guard trace != stored, trace != 0 || stored != nil || core.running.requeuesChanged else { return }
         if stored == nil { try put(RequeueLog.invalidSingleRow, key: RequeueLog.singleRowKey, in: .superblock) }
         try put([UInt8](bigEndian: trace), key: RequeueLog.traceKey, in: .superblock)

@@ -1,6 +1,7 @@
 private import HoldfastBytes
 internal import HoldfastLMDB
 private import HoldfastPlatform
+package import HoldfastZstd
 package import RegionFailover
 package import ReplayFormat
 
@@ -13,9 +14,11 @@ package import ReplayFormat
 /// before it changes anything, and the transaction continues for the others. A storage failure is passed to
 /// `abort(with:)`, which aborts the whole transaction.
 package struct StoreTransaction: RowReader, ~Copyable {
-    package let core: StoreCore
+    let core: StoreCore
     package var storeID: StoreID { core.superblock.store }
-    package var lastRollback: Timestamp? { core.retainedChanges.lastRollback(of: storeID) }
+    package var lastRollback: Timestamp? { core.history.retained.lastRollback(of: storeID) }
+
+    package var codec: FrameCodec { core.codec }
 
     init(_ core: StoreCore) {
         self.core = core
@@ -255,12 +258,12 @@ package struct StoreTransaction: RowReader, ~Copyable {
             FaultPoint.reach(.superblock)
         }
         if core.running.retainedChangesAreDirty {
-            for (key, fields) in core.retainedChanges.historyRows { try put(fields, key: key, in: .superblock) }
+            for (key, fields) in core.history.retained.historyRows { try put(fields, key: key, in: .superblock) }
         }
         try finishRequeues()
         if core.running.eventsChanged {
             let key = Key.controller(ControllerRows.Name.events.rawValue)
-            try put(ControllerRows.number(core.nextEvent), key: key, in: .controller)
+            try put(ControllerRows.number(core.history.nextNumber), key: key, in: .controller)
         }
     }
 }
