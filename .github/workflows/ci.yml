@@ -97,7 +97,7 @@ jobs:
           fetch-depth: 0
       - run: git config --global --add safe.directory '*'
       - run: Tools/prepare liblmdb-dev libzstd-dev libxxhash-dev pkg-config python3 etcd-server etcd-client
-      - run: Tools/upgrade-test --commit ${{ matrix.commit }}
+      - run: Tests/Compatibility/Replication/upgrade_replicas.py --commit ${{ matrix.commit }}
       - run: Tests/Compatibility/Replication/upgrade_plugs.py --commit ${{ matrix.commit }}
       # No package target contains the recorder, so only this step shows that it still works with the current code.
       - run: Tests/Compatibility/Replication/record.py unreleased

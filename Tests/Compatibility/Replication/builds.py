@@ -1,4 +1,4 @@
-"""Builds RaftApply at any commit, and links the programs of this folder against such a build."""
+"""Builds RaftApply or holdfast-node at any commit, and links the programs of this folder against RaftApply."""
 
 import json
 import os
@@ -12,16 +12,37 @@ CACHE = ROOT / ".build-upgrade"
 
 
 def build(commit: str | None) -> Path:
-    """Builds a commit, or the working tree for None; returns the directory with the modules and object files."""
-    subprocess.run([ROOT / "Tools/prepare", "liblmdb-dev", "libzstd-dev", "libxxhash-dev", "pkg-config"], check=True)
+    """Builds RaftApply at a commit, or in the working tree for None; returns the directory with modules and objects."""
     source = export(commit) if commit else ROOT
     scratch = source / ".build" if commit else CACHE / "current"
-    command = ["swift", "build", "--package-path", str(source), "--scratch-path", str(scratch), "--target", "RaftApply"]
     # The release configuration compiles each module as a whole, which is faster than a debug build.
-    command += ["--configuration", "release", "-Xswiftc", "-Onone", "-Xswiftc", "-enable-testing"]
-    command += ["--disable-default-traits", "-debug-info-format", "none"]
-    subprocess.run(command, check=True, env=os.environ | {"SWIFT_DETERMINISTIC_HASHING": "1"})
+    options = ["--configuration", "release", "-Xswiftc", "-Onone", "-Xswiftc", "-enable-testing"]
+    swift_build(source, scratch, "--target", "RaftApply", "--disable-default-traits", *options)
     return scratch / "release"
+
+
+def build_node(commit: str | None) -> Path:
+    """Builds holdfast-node at a commit, or in the working tree for None; returns the program."""
+    options = ["--product", "holdfast-node", "--traits", "Etcd,ServiceLifecycleSupport"]
+    if not commit:
+        swift_build(ROOT, ROOT / ".build-etcd", *options)
+        return ROOT / ".build-etcd/debug/holdfast-node"
+    source = export(commit)
+    program = source.with_name("holdfast-node")
+    if not program.exists():
+        # The build with the server's dependencies is large, so only the program is kept.
+        scratch = source / ".build-etcd"
+        swift_build(source, scratch, *options)
+        (scratch / "debug/holdfast-node").rename(program)
+        shutil.rmtree(scratch)
+    return program
+
+
+def swift_build(source: Path, scratch: Path, *options: str) -> None:
+    subprocess.run([ROOT / "Tools/prepare", "liblmdb-dev", "libzstd-dev", "libxxhash-dev", "pkg-config"], check=True)
+    command = ["swift", "build", "--package-path", str(source), "--scratch-path", str(scratch), *options]
+    command += ["-debug-info-format", "none"]
+    subprocess.run(command, check=True, env=os.environ | {"SWIFT_DETERMINISTIC_HASHING": "1"})
 
 
 def export(commit: str) -> Path:

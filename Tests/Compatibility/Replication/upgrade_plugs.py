@@ -3,7 +3,7 @@
 
 Old and new members lead in turn, and install each other's snapshots. No member may stop, all digests must agree, and no
 write may be lost, be queued twice or share its identity with another. The test runs once with a leader that the engine
-names, and once with one that the members elect. Tools/upgrade-test does the same for replicas on etcd.
+names, and once with one that the members elect. upgrade_replicas.py does the same for replicas on etcd.
 
 Some writes are proposed through the controller. The others are committed as entries of the application, which queues
 them with RaftPlug.apply(appending:to:at:time:). If the earlier release lacks that call, they begin once all members are
