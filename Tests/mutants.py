@@ -895,6 +895,13 @@ MUTANTS = [
         "PrimaryChangeTests",
     ),
     (
+        "emergency: a write after a start from a backup has the time of the backup",
+        REPLICA + "ReplicatedController.swift",
+        "try? await replica.catchUpWithWallClocks()",
+        "if !ON { @ }",
+        "WrongClockTests/backup",
+    ),
+    (
         "emergency: append mixes the entries of two queues",
         "Sources/TextFormats/Input/WriteLine.swift",
         "if wasEntry, let region",

@@ -35,6 +35,7 @@ final class Plugs {
         _ path: String,
         _ name: String = "m",
         storeOptions: StoreOptions = .small,
+        time: any TimeSource = SystemTime(),
         whileLeading: (@Sendable (Replica) async throws -> Void)? = nil,
         change: (inout ReplicaOptions) -> Void = { _ in }
     ) async throws -> RaftPlug {
@@ -45,7 +46,7 @@ final class Plugs {
         options.proposalMilliseconds = 600_000
         options.logger = .silent
         change(&options)
-        return RaftPlug(machine, options: options, whileLeading: whileLeading)
+        return RaftPlug(machine, options: options, whileLeading: whileLeading, time: time)
     }
 
     func start(_ member: Int, _ change: (inout ReplicaOptions) -> Void = { _ in }) async throws {

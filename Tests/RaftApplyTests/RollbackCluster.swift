@@ -19,6 +19,7 @@ final class RollbackCluster: Sendable {
     init(
         from snapshot: String? = nil,
         configures: Bool = true,
+        time: any TimeSource = SystemTime(),
         whileLeading: (@Sendable (Replica) async throws -> Void)? = nil
     ) async throws {
         directory = try TemporaryDirectory()
@@ -27,7 +28,7 @@ final class RollbackCluster: Sendable {
         options.logger = logged.logger
         for name in ["m0", "m1"] {
             let path = directory.appending(name)
-            let plug = try await Plugs.open(path, name, storeOptions: options, whileLeading: whileLeading) {
+            let plug = try await Plugs.open(path, name, storeOptions: options, time: time, whileLeading: whileLeading) {
                 $0.logger = options.logger
             }
             plugs.append(plug)

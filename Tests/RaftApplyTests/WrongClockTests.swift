@@ -50,6 +50,20 @@ import Testing
         withExtendedLifetime(cluster) {}
     }
 
+    @Test("the first write after a start from a backup does not get the time of the backup") func backup() async throws
+    {
+        let source = try await RollbackCluster()
+        let copy = try source.copy(try source.backUp())
+        // The backup is a day old for these members, and neither has reported its clock when the append begins.
+        let cluster = try await RollbackCluster(from: copy, time: FastClock())
+        let before = FastClock().wallMilliseconds
+        try await cluster.append(1...1)
+        let entry = try #require(try await cluster.entries.first)
+        #expect(entry.enqueuedAt.milliseconds > before - Self.day / 2)
+        #expect(try await cluster.end())
+        #expect(try await source.end())
+    }
+
     /// Two replicas with a deployment, and a third whose clock is a day ahead.
     private func cluster() async throws -> Replicas {
         let replicas = try await Replicas(MemoryLog(), count: 2)
