@@ -78,7 +78,7 @@ class LeaseTest(ProgramTest):
         self.wait_for_responses_with("backlog")
         # The default would wait for ever here, if it waited at all.
         self.enterContext(mock.patch("holdfast._lease.NODE_WAIT_SECONDS", 1e9))
-        self.assertRaisesRegex(holdfast.NotPrimary, "queue of 1 writes", admitted, lease, None)
+        self.assertRaisesRegex(holdfast.NotPrimary, "queue of 1 write[.]", admitted, lease, None)
         self.client.read("eu").acknowledge()
         self.assertEqual(admitted(lease), 2)
 

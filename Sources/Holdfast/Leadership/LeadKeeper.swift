@@ -241,7 +241,8 @@ public final class LeadKeeper: Sendable {
         } else if let lead = state.response?.lead, lead.region != region {
             reason = "region '\(lead.region)' is the primary in epoch \(lead.epoch). Send the write there"
         } else if waitsForBacklog, let backlog = state.response?.backlog {
-            reason = "it was promoted, and must first apply its queue of \(backlog) writes. See 'holdfast queues STORE'"
+            let writes = backlog == 1 ? "1 write" : "\(backlog) writes"
+            reason = "it was promoted, and must first apply its queue of \(writes). See 'holdfast queues STORE'"
         } else {
             let known = state.response.map { " (the last known primary is '\($0.lead.region)')" } ?? ""
             let silence =

@@ -39,7 +39,9 @@ package struct RegionReplays: Sendable {
                     group.addTask { try await superviseReplay(region) }
                 }
                 // Do not warn if there are no receivers at all: the clients of such a node pull from the queues.
-                let unserved = target.regions.filter { receivers[$0] == nil && $0 != ownRegion() }
+                // The acting primary makes the writes, so it needs no receiver until it is demoted.
+                let exempt = [ownRegion(), target.machine?.actingPrimary]
+                let unserved = target.regions.filter { receivers[$0] == nil && !exempt.contains($0) }
                 let missing = receivers.isEmpty ? [] : unserved.map(\.rawValue).sorted()
                 if !missing.isEmpty, missing != reported {
                     target.logger.warning(

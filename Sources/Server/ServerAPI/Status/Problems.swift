@@ -220,7 +220,7 @@ extension ClusterStatus {
         let pending = region.entries > 0 ? "&maximumPending=\(most)" : ""
         let received =
             region.entries > 0
-            ? "\(region.entries) writes are still queued for it, the oldest for \(duration(region.oldestMs))"
+            ? "it still has \(region.queuedWrites), the oldest for \(duration(region.oldestMs))"
             : "it has received everything"
         return Problem(
             .awaitsReadmission,
@@ -237,7 +237,7 @@ extension ClusterStatus {
         let reason = region.pauseReason.isEmpty ? "no reason was given" : region.pauseReason
         return Problem(
             .paused,
-            text: "The replay to \(region.region) is paused, and \(region.entries) writes wait: \(reason)",
+            text: "The replay to \(region.region) is paused, with \(region.queuedWrites): \(reason)",
             next: "curl -d '' \(shellQuoted(address + "/resume?region=\(region.region)"))"
         )
     }
@@ -247,7 +247,7 @@ extension ClusterStatus {
             .noAddress,
             text:
                 """
-                \(region.entries) writes for \(region.region) wait, because the \(isLocal ? "node" : "leader") has \
+                \(region.region) has \(region.queuedWrites), because the \(isLocal ? "node" : "leader") has \
                 no address for this region.
                 """,
             advice: "start \(nodes) with --region \(region.region)=URL, or add the region to the file of --config"
@@ -270,7 +270,7 @@ extension ClusterStatus {
     private func deliveryProblem(_ region: Region, _ address: String) -> Problem? {
         let query = "?region=\(region.region)"
         guard let failure = region.delivery?.failure else { return nil }
-        let queued = region.entries == 1 ? "1 write queued" : "\(region.entries) writes queued"
+        let queued = region.queuedWrites
         guard failure.reason == "refused" else {
             return Problem(
                 .sendsFail,
@@ -415,3 +415,7 @@ extension ClusterStatus.Region {
 }
 
 func shellQuoted(_ text: String) -> String { "'" + text.replacing("'", with: #"'\''"#) + "'" }
+
+extension ClusterStatus.Region {
+    fileprivate var queuedWrites: String { entries == 1 ? "1 write queued" : "\(entries) writes queued" }
+}

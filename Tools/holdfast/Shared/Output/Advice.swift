@@ -78,7 +78,7 @@ extension HoldfastError {
                 + "not listening. It is another command, a service with Holdfast 0.1.0, or a service whose log "
                 + "explains why it has no socket. Use --wait 1h to wait for it to exit."
         case (.inUse, _) where HoldfastTool.subcommand == "compact" && path != nil:
-            message += " A store cannot be compacted while it is in use, so stop that process first."
+            message += " A store cannot be compacted while it is in use."
         default: break
         }
         if let path, reason != .copy { message = Advice.insertingPath(path, message) }

@@ -158,7 +158,8 @@ class _Keeper:
         elif response and response.primary.region != self._region:
             reason = f"region '{response.primary.region}' is the primary. Send the write there."
         elif response and response.backlog is not None:
-            reason = f"it must first apply its queue of {response.backlog} writes. See 'holdfast queues URL'."
+            writes = "1 write" if response.backlog == 1 else f"{response.backlog} writes"
+            reason = f"it must first apply its queue of {writes}. See 'holdfast queues URL'."
         elif response and not response.valid_seconds:
             reason = "the node grants it no lease. See 'holdfast doctor URL'."
         else:
