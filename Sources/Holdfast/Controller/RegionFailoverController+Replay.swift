@@ -123,7 +123,7 @@ extension RegionFailoverController {
         _ region: RegionID,
         _ selection: DeadLetterSelection = .all
     ) async throws(HoldfastError) -> Set<UInt64> {
-        Set(try await store.orderOfLetters(of: region, selection).replaced)
+        Set(try await store.supersededDeadLetters(of: region, selection).replaced)
     }
 
     /// Finds the dead letters whose key has a write in the queue that may be newer or older.
@@ -141,7 +141,7 @@ extension RegionFailoverController {
         _ region: RegionID,
         _ selection: DeadLetterSelection = .all
     ) async throws(HoldfastError) -> Set<UInt64> {
-        Set(try await store.orderOfLetters(of: region, selection).undecided)
+        Set(try await store.supersededDeadLetters(of: region, selection).undecided)
     }
 
     /// Runs transactions until all selected dead letters have been retried or dropped.
@@ -193,10 +193,10 @@ extension RegionFailoverController {
             let (end, overflow) = clock.source.elapsedMilliseconds.addingReportingOverflow(max(0, milliseconds))
             return overflow ? .max : end
         }
-        let begin = try await position(of: point)
+        let begin = try await queueRow(of: point)
         while true {
             let version = store.signal.version(of: point.region)
-            let row = try await position(of: point)
+            let row = try await queueRow(of: point)
             // Check that the store is usable before waiting: a store that has failed does not change, and would never
             // wake this task.
             try store.checkUsable()
@@ -230,7 +230,7 @@ extension RegionFailoverController {
         }
     }
 
-    private func position(of point: SyncPoint) async throws(HoldfastError) -> RegionRow {
+    private func queueRow(of point: SyncPoint) async throws(HoldfastError) -> RegionRow {
         try await store.read { (view) throws(HoldfastError) in
             let row = try view.regionRow(point.region)
             guard point.store == view.superblock.store, let row, row.number == point.queue else {

@@ -72,7 +72,7 @@ package struct GuardedRetry: Sendable {
         }
         let others = parksKeys ? try await otherLettersOfKeys(store) : []
         guard others.isEmpty else { return .refused(.partOfKey(others)) }
-        let findings = policy == .force ? OrderFindings() : try await store.orderOfLetters(of: region, selection)
+        let findings = policy == .force ? OrderFindings() : try await store.supersededDeadLetters(of: region, selection)
         guard findings.isEmpty || policy == .dropReplaced else {
             guard parksKeys, let key = findings.queuedKey else { return .refused(.order(findings)) }
             return .refused(.queuedBehind(findings, key: key))

@@ -57,7 +57,7 @@ public enum AppliedTable {
         _ = try query(lockStatement)
         let near = try nearbyStatement(writes).flatMap { try BatchPlan(writes, epoch, nearbyRows: query($0)) }
         let step = try near ?? BatchPlan(writes, epoch, rows: query(selectStatement(writes.map(\.origin))))
-        let claimed = try RequestTable.claimStatements(step.new.map(\.clock)).flatMap(query)
+        let claimed = try RequestTable.statementsToClaimIDs(step.new.map(\.clock)).flatMap(query)
         let value = try effect(RequestTable.deduplicated(step.new, claimed: claimed))
         for statement in step.statements { _ = try query(statement) }
         return value
@@ -81,7 +81,7 @@ public enum AppliedTable {
             step = try BatchPlan(writes, epoch, rows: await query(selectStatement(writes.map(\.origin))))
         }
         var claimed: [String] = []
-        for claim in RequestTable.claimStatements(step.new.map(\.clock)) { claimed += try await query(claim) }
+        for claim in RequestTable.statementsToClaimIDs(step.new.map(\.clock)) { claimed += try await query(claim) }
         let value = try await effect(RequestTable.deduplicated(step.new, claimed: claimed))
         for statement in step.statements { _ = try await query(statement) }
         return value

@@ -114,7 +114,7 @@ final class OutboxRelay: RegionWorker {
             // The failed batch was larger than the base size, and may have exceeded a body limit or a queue's limit, so
             // shrink it and retry. Any other error will recur at the base size, and is reported then.
             let now = time.elapsedMilliseconds
-            growth.withLock { $0.failed(count, after: now - started, at: now) }
+            growth.withLock { $0.recordFailure(count, after: now - started, at: now) }
             return true
         }
         let now = time.elapsedMilliseconds

@@ -76,7 +76,7 @@ public enum OutboxTable {
         let clock = try RequestTable.clock(of: request)
         let statements = try insertion(Array(key.utf8), Array(value), .put, clock: clock)
         _ = try query(incrementStatement(0))
-        for claim in RequestTable.claimStatements([clock]) where try query(claim).isEmpty { return false }
+        for claim in RequestTable.statementsToClaimIDs([clock]) where try query(claim).isEmpty { return false }
         try effect()
         for statement in statements { _ = try query(statement) }
         return true
@@ -94,7 +94,7 @@ public enum OutboxTable {
         let clock = try RequestTable.clock(of: request)
         let statements = try insertion(Array(key.utf8), Array(value), .put, clock: clock)
         _ = try await query(incrementStatement(0))
-        for claim in RequestTable.claimStatements([clock]) where try await query(claim).isEmpty { return false }
+        for claim in RequestTable.statementsToClaimIDs([clock]) where try await query(claim).isEmpty { return false }
         try await effect()
         for statement in statements { _ = try await query(statement) }
         return true

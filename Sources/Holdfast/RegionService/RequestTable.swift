@@ -29,7 +29,7 @@ enum RequestTable {
 
     /// The SQL statements that record the request IDs found in the `clock` fields of writes, and return the IDs that
     /// were not in the table yet; a `clock` without a request ID is ignored.
-    static func claimStatements(_ clocks: [[UInt8]]) -> [String] {
+    static func statementsToClaimIDs(_ clocks: [[UInt8]]) -> [String] {
         let now = System.wallMilliseconds
         // Insert the IDs in sorted order, so that two transactions cannot deadlock.
         let rows = Set(clocks.compactMap(id)).sorted().map { "('\($0)', \(now))" }

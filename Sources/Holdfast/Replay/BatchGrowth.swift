@@ -34,7 +34,7 @@ struct BatchGrowth: Sendable {
 
     /// Halves the batch size and suspends its growth, after a batch of `count` entries, above the base size, has
     /// failed.
-    mutating func failed(_ count: Int, after milliseconds: Int64, at now: Int64) {
+    mutating func recordFailure(_ count: Int, after milliseconds: Int64, at now: Int64) {
         (entries, failedEntries) = (max(base, count / 2), count)
         cooldown.begin(afterFailureOf: milliseconds, at: now)
     }

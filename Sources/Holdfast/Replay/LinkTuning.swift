@@ -125,7 +125,7 @@ struct LinkTuning: Sendable {
     }
 
     /// Records the first failed batch of a pipeline, and backs off the optimisations that may have caused it.
-    mutating func failed(_ sent: Sent, _ outcome: ReplaySend.Outcome, after milliseconds: Int64, at now: Int64) {
+    mutating func recordFailure(_ sent: Sent, _ outcome: ReplaySend.Outcome, after milliseconds: Int64, at now: Int64) {
         renegotiate()
         switch outcome {
         case .declined(let declined):
@@ -143,9 +143,11 @@ struct LinkTuning: Sendable {
             // larger batches that contained it.
             if sent.entries == 1 { ceiling = nil }
             if sent.options.isCompressed { compression.begin(afterFailureOf: milliseconds, at: now) }
-            if sent.isGrown { growth.failed(sent.entries, after: milliseconds, at: now) }
+            if sent.isGrown { growth.recordFailure(sent.entries, after: milliseconds, at: now) }
         case .unavailable(let unavailable):
-            if sent.isGrown, !unavailable.isUnreachable { growth.failed(sent.entries, after: milliseconds, at: now) }
+            if sent.isGrown, !unavailable.isUnreachable {
+                growth.recordFailure(sent.entries, after: milliseconds, at: now)
+            }
             // Some firewalls deny every body that they cannot inspect.
             if sent.options.isCompressed, unavailable.isDenied {
                 compression.begin(afterFailureOf: milliseconds, at: now)

@@ -32,7 +32,7 @@ extension ReplayLoop {
         if hasMetRateLimit(attempt) {
             tuning.renegotiate()
         } else {
-            tuning.failed(failed.sent, attempt.outcome, after: attempt.milliseconds, at: elapsed)
+            tuning.recordFailure(failed.sent, attempt.outcome, after: attempt.milliseconds, at: elapsed)
         }
         attemptsAt = failed.batch.first
         guard case .refused(let reason) = attempt.outcome, !failed.sent.isPlain else {

@@ -20,7 +20,7 @@ extension ReplayLoop {
     func handleRejection(of batch: ReplayBatch, reason: String) async throws(HoldfastError) {
         let counted = snapshot.row.attempts + 1
         guard let most = snapshot.settings.attemptsMax else {
-            pace.failed(at: elapsed)
+            pace.recordFailure(at: elapsed)
             let longest = snapshot.settings.backoffMaxMilliseconds(after: pace.failures)
             startBackoff(atMost: longest, after: reason)
             guard snapshot.countedRejection.map({ reason.contains($0) }) ?? true else { return }
@@ -40,7 +40,7 @@ extension ReplayLoop {
             pace.recordRejection()
             startBackoff(atMost: pace.quickBackoffMilliseconds(after: 1), after: reason)
         } else {
-            pace.failed(at: elapsed)
+            pace.recordFailure(at: elapsed)
             startBackoff(atMost: snapshot.settings.backoffMaxMilliseconds(after: counted), after: reason)
         }
         guard counted >= most else { return try await recordAttempts(counted, of: batch) }

@@ -170,7 +170,7 @@ extension ReplayLoop {
         if unavailable.isUnreachable {
             pace.recordUnreachable()
         } else {
-            pace.failed(at: elapsed, isOverloaded: isOverloaded)
+            pace.recordFailure(at: elapsed, isOverloaded: isOverloaded)
         }
         var most = pace.backoffMaxMilliseconds
         // Cap the backoff if the send failed before its timeout and the region reported no overload. Such an attempt

@@ -46,21 +46,21 @@ extension EtcdConfiguration.TLS {
     func security() throws -> HTTP2ClientTransport.Posix.TransportSecurity {
         var configuration = HTTP2ClientTransport.Posix.TransportSecurity.TLS.defaults
         if let authorityPath {
-            configuration.trustRoots = .certificates(try Self.certificates(authorityPath, "authority"))
+            configuration.trustRoots = .certificates(try Self.certificates(authorityPath, describedAs: "authority"))
         }
         if let certificatePath, let privateKeyPath {
-            configuration.certificateChain = try Self.certificates(certificatePath, "certificate")
-            configuration.privateKey = .bytes(try Self.pem(privateKeyPath, "key"), format: .pem)
+            configuration.certificateChain = try Self.certificates(certificatePath, describedAs: "certificate")
+            configuration.privateKey = .bytes(try Self.pem(privateKeyPath, describedAs: "key"), format: .pem)
         }
         return .tls(configuration)
     }
 
-    private static func pem(_ path: String, _ content: String) throws -> [UInt8] {
-        try TextFile(reading: path, of: FileSetting("the \(content) for etcd")).pem
+    private static func pem(_ path: String, describedAs noun: String) throws -> [UInt8] {
+        try TextFile(reading: path, of: FileSetting("the \(noun) for etcd")).pem
     }
 
-    private static func certificates(_ path: String, _ content: String) throws -> [TLSConfig.CertificateSource] {
-        try NIOSSLCertificate.fromPEMBytes(pem(path, content)).map {
+    private static func certificates(_ path: String, describedAs noun: String) throws -> [TLSConfig.CertificateSource] {
+        try NIOSSLCertificate.fromPEMBytes(pem(path, describedAs: noun)).map {
             .bytes(try $0.toDERBytes(), format: .der)
         }
     }

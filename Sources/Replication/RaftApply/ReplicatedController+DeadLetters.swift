@@ -36,7 +36,7 @@ extension ReplicatedController {
         _ consistency: ReadConsistency = .linearizable
     ) async throws(HoldfastError) -> Set<UInt64> {
         try await replica.wait(for: consistency)
-        return Set(try await replica.stateMachine.store.orderOfLetters(of: region, selection).replaced)
+        return Set(try await replica.stateMachine.store.supersededDeadLetters(of: region, selection).replaced)
     }
 
     /// Returns the positions of the selected dead letters whose key has a queued write that may be newer or older.
@@ -50,7 +50,7 @@ extension ReplicatedController {
         _ consistency: ReadConsistency = .linearizable
     ) async throws(HoldfastError) -> Set<UInt64> {
         try await replica.wait(for: consistency)
-        return Set(try await replica.stateMachine.store.orderOfLetters(of: region, selection).undecided)
+        return Set(try await replica.stateMachine.store.supersededDeadLetters(of: region, selection).undecided)
     }
 
     /// Requeues dead letters at the end of the queue; see `RegionFailoverController`.

@@ -110,13 +110,13 @@ final class SharedAppends: Sendable {
         // Propose in a separate task, so that cancelling one caller does not cancel the appends of the other callers.
         Task.onPreferredExecutor {
             let outcome = await self.propose(calls.flatMap(\.writes), to: calls[0].target)
-            self.linger(for: calls.count, sentAt: now)
+            self.finishCommand(callers: calls.count, sentAt: now)
             await self.complete(calls, with: outcome)
         }
     }
 
     /// Records that a command has completed, and delays the next one briefly so that its `count` callers can join it.
-    private func linger(for count: Int, sentAt: UInt64) {
+    private func finishCommand(callers count: Int, sentAt: UInt64) {
         let now = System.monotonicNanoseconds
         let nanoseconds = min(Self.lingerNanosecondsMax, now - sentAt)
         let expected = state.withLock { state in

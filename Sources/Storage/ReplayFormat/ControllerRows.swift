@@ -139,7 +139,8 @@ package enum ControllerRows {
 }
 
 extension LeaseRecord {
-    /// Whether the record restricts who may write, so that every store must keep it in the row `leases`.
+    /// Whether a lease may be in force, or a restored store awaits its primary; only then must a local store keep the
+    /// record, in the row `leases`.
     package var needsRow: Bool { needsClosing || awaitsPrimary }
 }
 

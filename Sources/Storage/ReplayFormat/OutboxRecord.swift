@@ -51,7 +51,7 @@ package struct OutboxRecord: Sendable, Hashable {
         if watermarks.count > Self.watermarksMax { watermarks.removeFirst() }
     }
 
-    package mutating func addLate(_ count: UInt64, from origin: RegionID, now: Timestamp) {
+    package mutating func recordLateWrites(_ count: UInt64, from origin: RegionID, now: Timestamp) {
         late[origin] = LateWrites(count: (late[origin]?.count ?? 0) &+ count, last: now)
     }
 

@@ -37,9 +37,10 @@ package struct RequeueLog: Sendable, Hashable {
     /// Notes that rows of the superblock may have been lost.
     package mutating func markIncomplete() { isIncomplete = isIncomplete || !fields.isEmpty }
 
-    /// The log for a copy in which each queue's positions are higher by its `offset`, which also changes the trace.
+    /// The log for a copy in which each queue's positions are higher by its `offset`.
     ///
-    /// If the rows are not valid for `oldTrace`, the result says that any entry may have been queued again.
+    /// The traces are the values of `RetainedChanges.requeueTrace` in the source and in the copy. If the rows are not
+    /// valid for `oldTrace`, the result says that any entry may have been queued again.
     func shifted(by offset: (_ queue: UInt32) -> UInt64, oldTrace: UInt64, newTrace: UInt64) -> Self {
         guard !fields.isEmpty else { return self }
         var log = Self()

@@ -86,7 +86,7 @@ private import Synchronization
                 self.mapSizeBytes = handle.mapSizeBytes
                 self.settings = settings
                 self.reservation = reservation
-                if isWriter { claimProcessID() }
+                if isWriter { registerInLockFile() }
                 return
             } catch {
                 // `mmap` fails with `ENOMEM` if the address space has no gap that is large enough, as happens under a
@@ -178,7 +178,7 @@ private import Synchronization
     ///
     /// LMDB would do this only at the first read. Until then, a process with the same PID in another container could
     /// claim it.
-    private func claimProcessID() {
+    private func registerInLockFile() {
         // If another process has claimed the PID, each later read tries again and reports the error.
         _ = try? beginRead()
     }

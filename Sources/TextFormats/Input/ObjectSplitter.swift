@@ -129,10 +129,11 @@ package struct ObjectSplitter {
     ///
     /// Returns the offset of the object's end, and the offset at which scanning continues.
     private func trimmingArrayPunctuation(_ start: Int, _ end: Int, _ next: Int) -> (Int, Int) {
-        func last(before end: Int) -> Int? { bytes[start..<end].lastIndex { $0 > 0x20 } }
-        guard let mark = last(before: max(start, end)), mark > start else { return (end, next) }
+        func lastNonSpace(before end: Int) -> Int? { bytes[start..<end].lastIndex { $0 > 0x20 } }
+        guard let mark = lastNonSpace(before: max(start, end)), mark > start else { return (end, next) }
         let isComma = bytes[mark] == UInt8(ascii: ",")
-        let isBracket = bytes[mark] == UInt8(ascii: "]") && last(before: mark).map { bytes[$0] } == UInt8(ascii: "}")
+        let isBracket =
+            bytes[mark] == UInt8(ascii: "]") && lastNonSpace(before: mark).map { bytes[$0] } == UInt8(ascii: "}")
         return isComma || isBracket ? (mark, mark) : (end, next)
     }
 

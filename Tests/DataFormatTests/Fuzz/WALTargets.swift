@@ -35,7 +35,7 @@ enum WALTargets {
         seeds: {
             var record = OutboxRecord()
             record.add(entry.write)
-            record.addLate(2, from: "eu", now: Timestamp(milliseconds: 3))
+            record.recordLateWrites(2, from: "eu", now: Timestamp(milliseconds: 3))
             return [record.encoded()]
         },
         decode: { input in

@@ -100,7 +100,7 @@ private func simulate(
         requests += 1
         if let deadServer, deadServer.gets(requests, &random) {
             now += deadServer.milliseconds
-            pace.failed(at: Int64(now))
+            pace.recordFailure(at: Int64(now))
             now += Double(Int64.random(in: 0...pace.backoffMaxMilliseconds, using: &random))
             continue
         }
@@ -114,7 +114,7 @@ private func simulate(
         }
         now = answer == nil ? now + 1 : deadline
         let before = (pace.batch, pace.rate)
-        pace.failed(at: Int64(now))
+        pace.recordFailure(at: Int64(now))
         outcome.failures.append((before, (pace.batch, pace.rate)))
         now += Double(Int64.random(in: 0...pace.backoffMaxMilliseconds, using: &random))
     }
@@ -219,7 +219,7 @@ private func simulate(
         var back = pace
         back.succeeded(entries: 16, after: 1, at: 0)
         #expect(back.allowance(at: 0).entries == 256)
-        pace.failed(at: 0)
+        pace.recordFailure(at: 0)
         #expect(pace.allowance(at: 0).entries == 8)
         #expect(pace.rate != nil)
     }
@@ -260,7 +260,7 @@ private func simulate(
     func returns() {
         var pace = CongestionControl(.standard)
         for _ in 0..<10 { pace.succeeded(entries: pace.allowance(at: 0).entries, after: 10, at: 0) }
-        for _ in 0..<3 { pace.failed(at: 0) }
+        for _ in 0..<3 { pace.recordFailure(at: 0) }
         #expect(pace.batch == 32 && pace.rate != nil)
         var (late, overloaded) = (pace, pace)
         pace.succeeded(entries: 32, after: 10, at: 0)
@@ -268,7 +268,7 @@ private func simulate(
         // The old batch would take 16 seconds, more than half of the timeout.
         late.succeeded(entries: 32, after: 2000, at: 0)
         #expect(late.batch < 128 && late.rate != nil)
-        overloaded.failed(at: 0, isOverloaded: true)
+        overloaded.recordFailure(at: 0, isOverloaded: true)
         overloaded.succeeded(entries: 16, after: 10, at: 0)
         #expect(overloaded.batch < 128 && overloaded.rate != nil)
     }
@@ -318,17 +318,17 @@ private func simulate(
         var pace = CongestionControl(ReplaySettings(backoffBaseMilliseconds: 100, backoffMaxMilliseconds: 3000))
         var waits: [Int64] = []
         for _ in 0..<8 {
-            pace.failed(at: 0)
+            pace.recordFailure(at: 0)
             waits.append(pace.backoffMaxMilliseconds)
         }
         #expect(waits == [100, 200, 400, 800, 1600, 3000, 3000, 3000])
         // After an answer, the first waits are as short as that one, because another server may answer.
         pace.succeeded(entries: 1, after: 7, at: 0)
         for longest in [7, 14, 28] as [Int64] {
-            pace.failed(at: 0)
+            pace.recordFailure(at: 0)
             #expect(pace.backoffMaxMilliseconds == longest)
         }
-        pace.failed(at: 0, isOverloaded: true)
+        pace.recordFailure(at: 0, isOverloaded: true)
         #expect(pace.backoffMaxMilliseconds == 800)
     }
 }

@@ -13,7 +13,7 @@ import Testing
             now += fails ? 30_000 : 100
             lost += fails ? 30_000 : 0
             if fails {
-                growth.failed(growth.entries, after: 30_000, at: now)
+                growth.recordFailure(growth.entries, after: 30_000, at: now)
             } else {
                 growth.succeeded(256, after: 100, timely: 1000, at: now)
             }

@@ -214,7 +214,7 @@ private struct QueueModel {
         }
         try await controller.append(writes, to: "eu")
         try await remove(.park, [1, 3], controller)
-        #expect(try await controller.store.orderOfLetters(of: "eu", .all).replaced == [1])
+        #expect(try await controller.store.supersededDeadLetters(of: "eu", .all).replaced == [1])
         await controller.close()
     }
 }

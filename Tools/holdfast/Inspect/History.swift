@@ -31,7 +31,7 @@ struct History: ParsableCommand {
         let entries = try reader.withSnapshot { (view) throws(HoldfastError) in try view.historyEntries() }
         // The history keeps the events of removed regions, so `--region` may name those regions too.
         if !regions.names.isEmpty {
-            try regions.check(try reader.regions() + entries.compactMap(\.region), argument.store)
+            try regions.check(areAmong: try reader.regions() + entries.compactMap(\.region), in: argument.store)
         }
         let selected = entries.filter { regions.names.isEmpty || $0.region.map(regions.contains) == true }
         let printer = ListPrinter(format.forList)

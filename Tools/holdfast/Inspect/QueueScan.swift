@@ -32,7 +32,7 @@ struct QueueScan {
     }
 
     func queues(of regions: RegionFilter) throws(HoldfastError) -> [QueueReader] {
-        try regions.check(queues.map(\.region), store)
+        try regions.check(areAmong: queues.map(\.region), in: store)
         return queues.filter { regions.contains($0.region) }
     }
 

@@ -39,7 +39,7 @@ extension QueuesSnapshot {
     init(at path: String, of regions: RegionFilter) throws(HoldfastError) {
         self = try StoreLocation(path).openReader().withSnapshot { (view) throws(HoldfastError) in
             let state = try StoreState(view)
-            try regions.check(state.queues.map(\.region), path)
+            try regions.check(areAmong: state.queues.map(\.region), in: path)
             var snapshot = QueuesSnapshot(
                 store: state.superblock.store,
                 epoch: state.machine.epoch,

@@ -4,7 +4,9 @@ internal import ReplayFormat
 // A region's side of the comparison. The lock on the position row keeps the rows at one position of the log.
 
 extension WALTransaction {
-    /// A sample takes no further range once it has this size, because a sink reads only 64 KiB of a response.
+    /// A sample takes no further range once it has this size.
+    ///
+    /// A sink reads only 64 KiB of a response. The rest is a margin for the last range, the end keys and the encoding.
     private static let sampleBytes = 16 << 10
     private static let extraTablesMax = 16
 

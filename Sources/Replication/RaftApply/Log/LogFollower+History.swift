@@ -65,8 +65,8 @@ extension LogFollower {
         HoldfastError(
             code: .logUnavailable,
             message:
-                "The replica reads the log again. The following is not confirmed, and needs no action unless the "
-                + "replica stops: \(error.message)"
+                "The log seemed to have lost entries, but a second check did not confirm that, so the replica reads it "
+                + "again. No action is needed unless the replica stops. The first report was: \(error.message)"
         )
     }
 

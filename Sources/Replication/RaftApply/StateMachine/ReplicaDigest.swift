@@ -41,7 +41,9 @@ struct ReplicaDigest: Sendable {
         guard sum == applied.sum else {
             throw HoldfastError(
                 code: .damaged,
-                message: "The sessions of the replica's clients do not match the checksum of its applied index."
+                message:
+                    "The replica's store is damaged: the rows that deduplicate its clients' commands do not match their "
+                    + "checksum. Replace this replica's state with a snapshot from another member."
             )
         }
     }

@@ -272,7 +272,7 @@ extension GroupCommit {
 
         /// Whether the batch stores no writes or large values, and so may use the space reserved for acknowledgements.
         var onlyRemoves: Bool {
-            // Swift would evaluate the key path `\.puts.isEmpty` at run time, with a thousand instructions.
+            // Swift would evaluate the key path `\.valueSizes.isEmpty` at run time, with a thousand instructions.
             appends.isEmpty && controls.allSatisfy { $0.valueSizes.isEmpty }
         }
     }

@@ -41,7 +41,8 @@ extension ReplayStore {
             }
         } catch {
             guard error.code != .closed, error.code != .poisoned else { return }
-            // A lack of space is found before calls have to wait, and can end as soon as the queues are shorter.
+            // Back off, because each attempt makes calls wait. An attempt that finds no room for the copy ends before
+            // that, and the next one can succeed once the queues are shorter.
             if !error.isDiskFull { compactor.trigger.backOff() }
             guard compactor.failures.admit() != nil else { return }
             options.logger.warning(

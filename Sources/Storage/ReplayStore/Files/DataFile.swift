@@ -38,9 +38,11 @@ package enum DataFile {
     /// - Throws: `notFound` if the file is missing or its creation was interrupted; `damaged` if a meta page is invalid
     ///   or the file is too short.
     @discardableResult
-    package static func inspect(_ path: String) throws(HoldfastError) -> PageFile { try inspectNewest(path).pages }
+    package static func inspect(_ path: String) throws(HoldfastError) -> PageFile {
+        try inspectNewestCommit(path).pages
+    }
 
-    private static func inspectNewest(_ path: String) throws(HoldfastError) -> (pages: PageFile, newest: Meta) {
+    private static func inspectNewestCommit(_ path: String) throws(HoldfastError) -> (pages: PageFile, newest: Meta) {
         let file = try open(path)
         let looked = Result { () throws(PageError) in
             let pages = try PageFile(file)
@@ -140,7 +142,7 @@ package enum DataFile {
     ///
     /// - Throws: `damaged`.
     package static func verify(_ path: String, _ depth: PageWalk.Depth) throws(HoldfastError) {
-        let (file, newest) = try inspectNewest(path)
+        let (file, newest) = try inspectNewestCommit(path)
         for attempt in 0..<proofsMax {
             let meta = attempt == 0 ? newest : try pages { () throws(PageError) in try file.newestMeta() }
             let finding = Result { () throws(HoldfastError) in try verify(file, meta, depth) }
@@ -167,8 +169,8 @@ package enum DataFile {
     private static let queues = "queue/"
     /// The prefixes of the names of tables that grow with the stored data.
     ///
-    /// When a store is opened, only the last leaf of such a table is read in full; in its other leaves, the rows are
-    /// only counted. Their keys need no check, because a search that misses a row of these tables does no harm.
+    /// To keep the opening of a large store fast, only the last leaf of such a table is checked, where new rows are
+    /// added. In the other leaves, the rows are only counted, and a damaged one is found when it is read.
     private static let longTables = [queues, "state"]
 
     /// The maximum number of attempts when a writer changes the file during the check.

@@ -64,7 +64,7 @@ extension StoreReading {
     /// Finds the selected dead letters that a retry would put behind a newer write of their key, or might.
     ///
     /// This function reads the whole queue, in short transactions.
-    package func orderOfLetters(
+    package func supersededDeadLetters(
         of region: RegionID,
         _ selection: DeadLetterSelection
     ) async throws(HoldfastError) -> OrderFindings {

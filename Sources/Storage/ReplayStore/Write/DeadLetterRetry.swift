@@ -89,7 +89,7 @@ struct DeadLetterRetry: Sendable {
     func provenances(recorded earlier: [Provenance?]) -> [Provenance?] { zip(earlier, ownPlaces).map { $0 ?? $1 } }
 
     /// The number of bytes that the requeued dead letters will occupy as stored blocks.
-    var bytes: UInt64 { frames.reduce(0) { $0 + UInt64($1.storedBytes(isSkipping: false)) } }
+    var bytes: UInt64 { frames.reduce(0) { $0 + UInt64($1.storedBytes(withSkipBitmap: false)) } }
     /// The uncompressed size in bytes of the dead letters' keys, values and clocks.
     var rawBytes: UInt64 { frames.reduce(0) { $0 + UInt64($1.rawBytes) } }
 }

@@ -26,8 +26,9 @@ package struct PreparedFrame: Sendable {
     }
 
     /// The bytes that a block of this frame takes as stored, including its key.
-    func storedBytes(isSkipping: Bool) -> Int {
-        storedBytesMax - (dictionary == nil ? BlockHeader.dictionarySize : 0) - (isSkipping ? 0 : Bitmap.size(count))
+    func storedBytes(withSkipBitmap: Bool) -> Int {
+        storedBytesMax - (dictionary == nil ? BlockHeader.dictionarySize : 0)
+            - (withSkipBitmap ? 0 : Bitmap.size(count))
     }
 
     /// The maximum overhead that a block adds to its frame: key, header, dictionary number, bitmap and checksum.

@@ -206,7 +206,7 @@ extension StoreTransaction {
             let end = start + frame.count
             let first = next
             while next < duplicates.count, duplicates[next] < end { next += 1 }
-            if next - first < frame.count { bytes += UInt64(frame.storedBytes(isSkipping: next > first)) }
+            if next - first < frame.count { bytes += UInt64(frame.storedBytes(withSkipBitmap: next > first)) }
             start = end
         }
         return bytes

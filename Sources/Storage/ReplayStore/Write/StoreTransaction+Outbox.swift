@@ -16,7 +16,7 @@ extension StoreTransaction {
         let receipts = try append(call)
         for write in writes { record.add(write) }
         if let late = receipts.lateWrites(writes, primary: primary) {
-            record.addLate(late.count, from: late.origin, now: call.enqueuedAt)
+            record.recordLateWrites(late.count, from: late.origin, now: call.enqueuedAt)
         }
         guard record != core.superblock.outbox else { return receipts }
         core.superblock.outbox = record

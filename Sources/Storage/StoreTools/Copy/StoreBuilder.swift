@@ -159,7 +159,7 @@ package final class StoreBuilder {
     /// Adds the superblock and the retained changes, and syncs the file.
     ///
     /// On return, the contents are durable, and can be verified before ``complete()``.
-    package func finish(_ superblock: Superblock, _ kept: RetainedChanges) throws(HoldfastError) {
+    package func writeSuperblock(_ superblock: Superblock, _ kept: RetainedChanges) throws(HoldfastError) {
         for table in [Table.superblock, .regions, .controller, .history, .lost, .dictionaries, .raft] {
             try createTable(table)
         }

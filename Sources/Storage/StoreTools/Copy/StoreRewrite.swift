@@ -133,7 +133,7 @@ struct StoreRewrite {
         kept.requeues = try view.requeueLog()
         shift.apply(to: &kept, queues: rows.map(\.1))
         try rewriting.restoration?.record(in: &kept, of: view)
-        try builder.finish(superblock, kept)
+        try builder.writeSuperblock(superblock, kept)
         return superblock
     }
 

@@ -56,7 +56,7 @@ struct RegionFilter: ParsableArguments {
     func contains(_ region: RegionID) -> Bool { names.isEmpty || names.contains(region) }
 
     /// Throws `unknownRegion` if `--region` names a region that is not in `known`.
-    func check(_ known: [RegionID], _ store: String) throws(HoldfastError) {
+    func check(areAmong known: [RegionID], in store: String) throws(HoldfastError) {
         for name in names where !known.contains(name) { throw .unknownRegion(name).at(store) }
     }
 }

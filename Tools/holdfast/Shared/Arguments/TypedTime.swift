@@ -46,7 +46,7 @@ struct TypedTime: Sendable, Hashable {
             }
             meaning = .point(Timestamp(milliseconds: milliseconds))
         } else {
-            (meaning, isWholeSecond) = try Self.calendar(text)
+            (meaning, isWholeSecond) = try Self.parseDate(text)
         }
     }
 
@@ -120,7 +120,7 @@ private func twoDigits(_ number: Int) -> String { number < 10 ? "0\(number)" : "
 
 extension TypedTime {
     /// Reads a date, with or without a time of day and a zone.
-    private static func calendar(_ text: String) throws -> (Meaning, isWholeSecond: Bool) {
+    private static func parseDate(_ text: String) throws -> (Meaning, isWholeSecond: Bool) {
         let pattern =
             #/
             ([0-9]{4})-([0-9]{2})-([0-9]{2})
