@@ -38,8 +38,8 @@ TIMEOUT_SECONDS_MIN = 120
 BASELINE_SECONDS_MAX = 900
 # Faults that show only in some schedules, so that their suites need more rounds than 'swift test' gives them.
 LONG_RUNS = {
-    "a checkpoint beside transactions frees the records after it": {"HOLDFAST_POWER_IMAGES": "600"},
-    "a checkpoint beside transactions frees its records before it has ended": {"HOLDFAST_POWER_IMAGES": "600"},
+    "a checkpoint beside transactions frees the records after it": {"HOLDFAST_ROUNDS": "600"},
+    "a checkpoint beside transactions frees its records before it has ended": {"HOLDFAST_ROUNDS": "600"},
 }
 SWITCH = """
 private import Glibc

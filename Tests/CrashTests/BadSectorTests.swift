@@ -8,7 +8,7 @@ import Testing
 @Suite("A store on a bad disk", .serialized, .throttled) struct BadSectorTests {
     @Test("a bad sector or a missing file costs only the records in it, and a recovery tells which entries are gone")
     func recovered() throws {
-        let (count, first) = (Rounds.count(4, variable: "HOLDFAST_ROT_SECTORS"), Rounds.seed(7))
+        let (count, first) = (Rounds.requested ?? 4, Rounds.seed(7))
         let tools = try TemporaryDirectory()
         let library = try Tool.library("unreadable", in: tools.path)
         var (tally, seed, left) = (RotTally(), first, count)
@@ -81,7 +81,7 @@ import Testing
     }
 
     @Test("of 200 writes that only the journal has, a bad sector costs at most one") func onlyInJournal() throws {
-        let (count, seed) = (Rounds.count(4, variable: "HOLDFAST_ROT_SECTORS"), Rounds.seed(7))
+        let (count, seed) = (Rounds.requested ?? 4, Rounds.seed(7))
         var random = SplitMix64(seed: seed)
         let directory = try TemporaryDirectory()
         let library = try Tool.library("unreadable", in: directory.path)

@@ -10,7 +10,7 @@ import TestSupport
 import Testing
 
 @Suite("A store in long use", .serialized, .throttled) struct ChurnTests {
-    private static let cycles = Rounds.count(250, variable: "HOLDFAST_CHURN_CYCLES")
+    private static let cycles = Rounds.requested ?? 250
     private static let drainMiB = Rounds.count(32, variable: "HOLDFAST_CHURN_MIB")
 
     /// Appends, delivers and acknowledges batches, and keeps some entries in the queue.

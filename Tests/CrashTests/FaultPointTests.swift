@@ -12,7 +12,7 @@ import Testing
 /// The length of the suite, from the environment.
 private enum Length {
     /// The number of seeds for the kills at each point.
-    static let seeds = Rounds.count(1, variable: "HOLDFAST_KILL_SEEDS")
+    static let seeds = Rounds.requested ?? 1
     /// A seed whose workloads reach every kill point; some others never merge blocks.
     static let coveringSeed: UInt64 = 20_261_123
     /// The first seed.

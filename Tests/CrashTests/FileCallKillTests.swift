@@ -5,7 +5,7 @@ import TestSupport
 import Testing
 
 @Suite("A process that is killed at a call that changes a file", .serialized, .throttled) struct FileCallKillTests {
-    private static let kills = Rounds.count(24, variable: "HOLDFAST_KILL_CALLS")
+    private static let kills = Rounds.requested ?? 24
 
     /// A store, and a worker with a library that counts its calls that change files.
     private struct Site {

@@ -57,7 +57,7 @@ struct FileFault: Sendable, CustomTestStringConvertible {
 }
 
 @Suite("A disk that fails", .throttled) struct FileFaultTests {
-    static let seeds = Rounds.setting("HOLDFAST_DISK_FAULT_SEEDS").map { UInt64($0) }
+    static let seeds = Rounds.requested.map { UInt64($0) }
 
     private static let library: Result<(TemporaryDirectory, String), any Error> = Result {
         let directory = try TemporaryDirectory()

@@ -16,7 +16,7 @@ struct PowerTally {
     var outcomes: [String: Int] = [:]
     var retried = 0
 
-    static let imagesWanted = Rounds.count(100, variable: "HOLDFAST_POWER_IMAGES")
+    static let imagesWanted = Rounds.requested ?? 100
 
     func words(_ counts: [String: Int]) -> String {
         counts.sorted { $0.key < $1.key }.map { "\($0.value) \($0.key)" }.joined(separator: ", ")

@@ -4,7 +4,7 @@ import TestSupport
 import Testing
 
 @Suite("Acknowledgements on a full disk", .serialized, .throttled) struct FullAcknowledgeTests {
-    private static let count = Rounds.setting("HOLDFAST_FULL_ACKNOWLEDGEMENTS")
+    private static let count = Rounds.requested
 
     /// Acknowledges on a full disk, in a worker that reports each failure.
     private func acknowledge(_ disk: MountedDisk, _ count: Int, isFilledByOthers: Bool, seed: UInt64) throws {

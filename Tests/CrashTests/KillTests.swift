@@ -15,7 +15,7 @@ import Testing
         var wasKilled: Bool
     }
 
-    private static let rounds = Rounds.count(10, variable: "HOLDFAST_KILL_ROUNDS")
+    private static let rounds = Rounds.requested ?? 10
 
     @Test(
         "after random kills, the store has every acknowledged write once, and in order",

@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 @Suite("A receiver that is killed at random", .serialized, .throttled) struct ReceiverKillTests {
-    private static let rounds = Rounds.count(30, variable: "HOLDFAST_RECEIVER_ROUNDS")
+    private static let rounds = Rounds.requested ?? 30
 
     /// The results of all rounds.
     private struct Tally {

@@ -2,10 +2,10 @@ import Foundation
 import RegionFailover
 import Testing
 
-/// The number of sequences that the model test runs; `HOLDFAST_MODEL_SEQUENCES` can set another number.
+/// The number of sequences that the model test runs; `HOLDFAST_ROUNDS` can set another number.
 ///
 /// 1,000 are enough to catch every mutant of `mutants.py`.
-private let sequences = UInt64(ProcessInfo.processInfo.environment["HOLDFAST_MODEL_SEQUENCES"] ?? "") ?? 1_000
+private let sequences = UInt64(ProcessInfo.processInfo.environment["HOLDFAST_ROUNDS"] ?? "") ?? 1_000
 /// Each value of `HOLDFAST_SEED` selects other sequences.
 private let firstSeed = (UInt64(ProcessInfo.processInfo.environment["HOLDFAST_SEED"] ?? "") ?? 0) * sequences
 

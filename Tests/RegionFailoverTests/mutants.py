@@ -290,7 +290,7 @@ def run_tests(root, number, tests, sequences):
     command = ["swift", "test", "--skip-build", "--package-path", str(root)]
     if tests != ALL:
         command += ["--filter", "RegionFailoverTests." + ("ModelTests" if tests == MODEL else "LeaseSearchTests")]
-    environment = dict(os.environ, HOLDFAST_MUTANT=str(number), HOLDFAST_MODEL_SEQUENCES=str(sequences))
+    environment = dict(os.environ, HOLDFAST_MUTANT=str(number), HOLDFAST_ROUNDS=str(sequences))
     process = subprocess.Popen(
         command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, start_new_session=True
     )

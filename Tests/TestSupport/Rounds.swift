@@ -9,6 +9,11 @@ public enum Rounds {
     private static let isCI = System.variable("CI") == "true"
     private static let runSeed = setting("HOLDFAST_SEED") ?? 0
 
+    /// The value of `HOLDFAST_ROUNDS`; nil if it is not set.
+    ///
+    /// Each suite counts something else with it, such as kills or images, so set it only for a run of one suite.
+    public static let requested = setting("HOLDFAST_ROUNDS")
+
     /// A number from the environment; nil if the variable is not set.
     public static func setting(_ variable: String) -> Int? {
         guard let text = System.variable(variable) else { return nil }

@@ -79,7 +79,7 @@ private func writeUntilKilled(_ directory: String, seed: UInt64) throws {
         var problems: [String] = []
 
         /// A few reads find most errors; for a writer that overtakes a read, some hundred are needed.
-        private static let looksMin = Rounds.count(30, variable: "HOLDFAST_JOURNAL_LOOKS")
+        private static let looksMin = Rounds.requested ?? 30
 
         var isEnough: Bool { looks >= Self.looksMin && gone >= 3 && records > 0 || !problems.isEmpty }
 

@@ -9,7 +9,7 @@ import Testing
 
 @Suite("Replicas as processes, on a real etcd", .serialized, .withServers, .integration(needs: "etcd"))
 struct NemesisTests {
-    private static let rounds = Rounds.count(1, variable: "HOLDFAST_NEMESIS_ROUNDS")
+    private static let rounds = Rounds.requested ?? 1
     private static let seeds = (1...UInt64(rounds)).map(Rounds.seed)
     private static let seconds = Rounds.count(15, variable: "HOLDFAST_NEMESIS_SECONDS")
     private static let clients = 4

@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 @Suite("Many changes of the lead", .timeout(minutes: 60), .throttled) struct HandoverTests {
-    private static let changes = Rounds.count(40, variable: "HOLDFAST_HANDOVERS")
+    private static let changes = Rounds.requested ?? 40
     private static let regions: [RegionID] = ["us", "eu", "ap"]
 
     /// The clock of a region: a fifth slow, with a wall clock that is hours off.
