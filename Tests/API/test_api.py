@@ -99,6 +99,7 @@ class LocalTest(ProgramTest):
         node.post("/fail?region=us&to=eu")
         before = node.get("/state").json["regions"]
         required = {"region": "ap", "through": "2"}
+        checked = set()
         for path, methods in node.get("/openapi.json").json["paths"].items():
             names = [parameter["name"] for parameter in methods.get("post", {}).get("parameters", [])]
             query = "".join(f"&{name}={value}" for name, value in (required | {"all": "true"}).items() if name in names)
@@ -106,6 +107,12 @@ class LocalTest(ProgramTest):
             body = writes([3]) if path == "/append" else "{}"
             if "epoch" in names:
                 self.assert_refused(node, "POST", f"{path}?epoch=1{query}", 409, "staleEpoch", body)
+                checked.add(path[1:])
+        # The routes come from the specification, so one that lost its parameter there would escape the loop.
+        self.assertLessEqual(
+            {"drain", "pause", "resume", "heartbeat", "clear-resync", "fail", "switchover", "readmit"}, checked
+        )
+        self.assert_refused(node, "POST", "/readmit?region=us&force=yes", 400, "badRequest")
         self.assertEqual(node.get("/state").json["regions"], before)
 
     def test_a_stale_retry_is_refused_on_every_surface(self) -> None:

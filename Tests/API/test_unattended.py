@@ -112,13 +112,15 @@ class UnattendedTest(ProgramTest):
         node = self.replica()
         node.post("/configure", DEPLOYMENT)
         node.post("/append?region=eu", writes([1]))
-        node.stop(signal.SIGTERM)
+        self.assertEqual(node.stop(signal.SIGTERM), 0)
         with self.etcd_outage():
             node.launch()
             until(lambda: probe(node.port, "/state?consistency=local") == 200)
             self.assertEqual((probes(node), node.metrics()["holdfast_log_reachable"]), ([200, 503, 200], 0))
         until(lambda: probe(node.port, "/ready") == 200)
-        node.post("/append?region=eu", writes([2]))
+        self.assertEqual([node.queue("eu")[name] for name in ("head", "next", "entries")], [1, 2, 1])
+        # The replica still recognises the write from before the restart as a duplicate.
+        self.assertEqual(node.post("/append?region=eu", writes([1, 2])).json[0]["accepted"], 1)
         self.assertEqual([line["key"] for line in node.get("/batches?region=eu").lines], ["k1", "k2"])
 
     def test_only_the_probe_port_needs_no_credentials_and_both_programs_read_the_same(self) -> None:

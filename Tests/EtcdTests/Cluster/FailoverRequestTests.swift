@@ -52,24 +52,5 @@ struct FailoverRequestTests {
         }
         #expect(try await cluster.ask(0, "GET", "/state").decode(StateReply.self).actingPrimary.region == "ap")
     }
-
-    @Test("a change of any kind is refused in another epoch, and a named region leads") func guarded() async throws {
-        let cluster = try await NodeCluster(members: 1, replicas: 1)
-        let port = cluster.nodes[0].port
-        let deployment = #"{"local":"us","regions":["us","eu","ap"],"suspectAfterMs":3600000}"#
-        try await cluster.ask(0, "POST", "/configure", body: deployment)
-        try await cluster.ask(0, "POST", "/append?region=eu", body: #"{"key":"a","value":"b"}"#)
-        for path in ["drain", "pause", "resume", "heartbeat", "clear-resync", "fail", "switchover", "readmit"] {
-            let answer = await NodeClient.ask(port, "POST", "/\(path)?region=eu&epoch=7")
-            #expect(answer?.code == "staleEpoch", "\(path)")
-        }
-        #expect(await NodeClient.ask(port, "POST", "/fail?region=us&force=true")?.status == 400)
-        #expect(await NodeClient.ask(port, "POST", "/readmit?region=us&force=yes")?.status == 400)
-        let plan = try await cluster.ask(0, "GET", "/plan").decode(Plan.self)
-        #expect(plan.successor == "eu" && plan.regions.first?.entries == 1)
-        #expect(try request(plan.next ?? "", cluster) == "/fail?region=us&epoch=1")
-        let answer = try await cluster.ask(0, "POST", "/fail?region=us&to=ap&epoch=1")
-        #expect(String(decoding: answer.body, as: UTF8.self).contains(#""actingPrimary":"ap""#))
-    }
 }
 #endif

@@ -26,20 +26,6 @@ struct NodeTests {
         return try #require(state.regions.first { $0.region.region == "eu" })
     }
 
-    @Test("a replica that ends on SIGTERM keeps everything that it has applied, and continues after a restart")
-    func terminated() async throws {
-        let cluster = try await NodeCluster(members: 1, replicas: 1)
-        try await cluster.ask(0, "POST", "/configure", body: Self.deployment)
-        try await cluster.ask(0, "POST", "/append?region=eu", body: Self.lines(1...50))
-        #expect(cluster.nodes[0].end(by: SIGTERM) == .exited(0))
-        try cluster.nodes[0].start()
-        try await cluster.waitUntilReady()
-        let queue = try await queue(cluster)
-        #expect((queue.head, queue.next, queue.entries) == (1, 51, 50))
-        let again = try await cluster.ask(0, "POST", "/append?region=eu", body: Self.lines(41...60))
-        #expect(try again.decode([AppendReply].self).first?.accepted == 10)
-    }
-
     @Test("any replica queues writes without an identity, each as a new one, also after a restart")
     func unnumbered() async throws {
         let cluster = try await NodeCluster(members: 1, replicas: 2)
