@@ -42,8 +42,9 @@ class Inference:
             self.has_warned = True
             logger.warning(
                 "'apply' changes the role or the search path, and the receiver is guessing how long that tenant lasts. "
-                "A wrong guess puts rows into another schema. Pass tenant_scope='entry' to the Receiver if a tenant "
-                "ends with its entry, or tenant_scope='connection' if it stays selected. See help(holdfast.Receiver)."
+                "A wrong guess puts rows into another schema. Select the tenant in every entry, without a cache, and "
+                "pass tenant_scope='entry' to the Receiver. If a library caches it, pass tenant_scope='connection', "
+                "and let nothing else reset it, such as a pool's listener. See help(holdfast.Receiver)."
             )
 
 
