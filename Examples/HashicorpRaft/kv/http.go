@@ -110,15 +110,29 @@ func (s *Store) routeRegion(w http.ResponseWriter, r *http.Request) error {
 	case "GET /backup":
 		return s.serveBackup(w, r)
 	case "POST /restore":
-		epoch, err := strconv.ParseUint(r.URL.Query().Get("epoch"), 10, 64)
+		epoch, err := readEpochSeen(r)
 		if err != nil {
-			return fmt.Errorf("%w: pass the highest epoch that a region has seen as ?epoch=N", ErrInvalid)
+			return err
 		}
 		return s.Restore(r.Body, epoch)
+	case "POST /restore-current":
+		epoch, err := readEpochSeen(r)
+		if err != nil {
+			return err
+		}
+		return s.RollBackToCurrent(epoch)
 	default:
 		http.NotFound(w, r)
 	}
 	return nil
+}
+
+func readEpochSeen(r *http.Request) (uint64, error) {
+	epoch, err := strconv.ParseUint(r.URL.Query().Get("epoch"), 10, 64)
+	if err != nil {
+		return 0, fmt.Errorf("%w: pass the highest epoch that a region has seen as ?epoch=N", ErrInvalid)
+	}
+	return epoch, nil
 }
 
 // serveEpoch responds with the highest epoch of a sender's batches, which that sender needs for a rollback.
