@@ -120,12 +120,6 @@ func (m *Member) Start(flags ...string) {
 	m.start(c.program(c.Program), "/status", append(m.withOwnFlags(flags...), c.Flags...)...)
 }
 
-// Recover makes the stopped member the only voter, with the command that an operator uses.
-func (m *Member) Recover() {
-	c := m.cluster
-	c.run(c.program("member"), m.withOwnFlags("-recover")...)
-}
-
 func (m *Member) withOwnFlags(flags ...string) []string {
 	c := m.cluster
 	flags = append(flags, "-cluster", c.raftName(), "-dir", m.dataPath(), "-http", m.Address, "-raft", m.raftAddress)

@@ -65,6 +65,7 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 		{"POST", "/restore?epoch=1", "text", http.StatusBadRequest},
 		{"POST", "/restore?epoch=1", backup[:len(backup)-1], http.StatusServiceUnavailable},
 		{"POST", "/restore", backup, http.StatusBadRequest},
+		{"POST", "/restore-current", "", http.StatusBadRequest},
 		{"POST", "/raft/entries", "?12345678", http.StatusBadRequest},
 		{"PUT", "/keys/%00resync-begin", "", http.StatusBadRequest},
 	} {

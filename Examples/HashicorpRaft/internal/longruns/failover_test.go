@@ -250,18 +250,23 @@ func TestARegionThatLostItsDisksIsRefilled(t *testing.T) {
 		d.ReplaceDisks(old, shipped)
 		successor.OnLeader("POST", "/resync", "", nil)
 		loads = append(loads, cluster.Load{successor: during.Advance(progress).Stop()})
-		d.Await("the copy to arrive", func() error {
-			if waiting := successor.Leader().Queue().Entries + d.Queue(old).Entries; waiting > 0 {
-				return fmt.Errorf("%d writes are queued", waiting)
-			}
-			return nil
-		})
-		d.Call(fmt.Sprintf(`clear-resync {"region":%q}`, old.Name), nil)
-		d.Readmit(old)
+		readmitAfterCopy(d, old, successor)
 		if d.Verify(loads...)[lost] != "" {
 			t.Fatal("a write has survived the only disks that had it")
 		}
 	}
+}
+
+// readmitAfterCopy clears a region's mark and readmits it, once the primary's resync has reached it.
+func readmitAfterCopy(d *cluster.Deployment, r, primary *cluster.Cluster) {
+	d.Await("the copy to arrive", func() error {
+		if waiting := primary.Leader().Queue().Entries + d.Queue(r).Entries; waiting > 0 {
+			return fmt.Errorf("%d writes are queued", waiting)
+		}
+		return nil
+	})
+	d.Call(fmt.Sprintf(`clear-resync {"region":%q}`, r.Name), nil)
+	d.Readmit(r)
 }
 
 func TestAllRegionsWriteTheSameKeysAndConverge(t *testing.T) {

@@ -1,7 +1,6 @@
 package longruns
 
 import (
-	"errors"
 	"fmt"
 	"testing"
 
@@ -20,19 +19,12 @@ func TestTheRegionAppliesEveryWriteAfterALostQuorum(t *testing.T) {
 		survivor.Kill()
 		writeToBeLost(c, round)
 
-		lost := c.Others(survivor)
-		for _, m := range lost {
-			m.Wipe()
-		}
-		survivor.Recover()
-		survivor.Start()
-		c.Members = []*cluster.Member{survivor}
+		c.ContinueWith(survivor)
+		c.RollBackToCurrent(c.RegionEpoch())
 		verifyNewWritesArrive(t, c, round)
 
-		for _, m := range lost {
-			c.Remove(m)
-			c.Add()
-		}
+		c.Add()
+		c.Add()
 		verifyResyncUndoesLostWrites(t, c, kept)
 	}
 }
@@ -43,9 +35,45 @@ func TestTheRegionAppliesEveryWriteAfterAllVolumesAreRestored(t *testing.T) {
 		kept := writeToAllMembers(c, round)
 		restartAllAfter(c, (*cluster.Member).SaveData)
 		writeToBeLost(c, round)
-		restartAllAfter(c, (*cluster.Member).RestoreData)
+		restartAllAfter(c, func(m *cluster.Member) {
+			m.RestoreData()
+			m.DeleteUnsynced()
+		})
+		c.RollBackToCurrent(c.RegionEpoch())
 		verifyNewWritesArrive(t, c, round)
 		verifyResyncUndoesLostWrites(t, c, kept)
+	}
+}
+
+func TestARegionShipsItsOutboxAfterALostQuorum(t *testing.T) {
+	d := deploy(t, cluster.RaftController, 3)
+	old := d.Primary()
+	holdOutbox(d, old)
+	old.Set("unshipped", "value")
+	survivor := old.Leader()
+	for _, m := range old.Members {
+		m.Kill()
+	}
+	successor := d.AwaitSuccessor(old)
+	d.Call(fmt.Sprintf(`mark-resync {"region":%q}`, old.Name), nil)
+	// The rollback could undo a batch. The copy would repair the keys, but not the counts that Verify compares.
+	d.Cut(func(l cluster.Link) bool { return l.To == old.Name || l.From == old.Name })
+	successor.Set("missed", "value")
+
+	old.ContinueWith(survivor)
+	old.RollBackToCurrent(0)
+	if !survivor.Queue().NeedsResync {
+		t.Fatal("the rollback has not marked the outbox")
+	}
+	survivor.Call(`clear-resync {"region":"controller"}`, nil)
+	d.Cut(nil)
+	successor.OnLeader("POST", "/resync", "", nil)
+	readmitAfterCopy(d, old, successor)
+
+	d.SwitchOver(old)
+	old.Set("later", "value")
+	if values := d.Verify(); len(values) != 3 {
+		t.Fatalf("the regions have %v; want the keys unshipped, missed and later", values)
 	}
 }
 
@@ -66,16 +94,6 @@ func writeToBeLost(c *cluster.OneWay, round int) {
 // verifyNewWritesArrive must run before the resync, which would hide the loss of a write.
 func verifyNewWritesArrive(t *testing.T, c *cluster.OneWay, round int) {
 	t.Helper()
-	// A write that is committed before any plug has opened a session can still get the identity of a lost one.
-	c.Await("a plug that leads", func() error {
-		for _, m := range c.Members {
-			var plug struct{ Leading bool }
-			if m.Call("member {}", &plug); plug.Leading {
-				return nil
-			}
-		}
-		return errors.New("none does")
-	})
 	// Each write has its own key, so that no later one can hide its loss.
 	var keys []string
 	for i := 0; i < burst; i++ {
@@ -97,9 +115,8 @@ func verifyNewWritesArrive(t *testing.T, c *cluster.OneWay, round int) {
 
 func verifyResyncUndoesLostWrites(t *testing.T, c *cluster.OneWay, kept *cluster.Workload) {
 	t.Helper()
-	// The cluster cannot know what it has lost, so the resync must work without a mark.
-	if c.Leader().Queue().NeedsResync {
-		t.Fatal("the region is marked")
+	if !c.Leader().Queue().NeedsResync {
+		t.Fatal("the rollback has not marked the region")
 	}
 	concurrent := c.Write(kept.Prefix + "-resync").Advance(10)
 	c.OnLeader("POST", "/resync", "", nil)
