@@ -23,7 +23,7 @@
 // members, and stop their deliveries before OpenSSL frees its state. They wait for at most 7 seconds, but the kernel
 // cannot end a process while one of its threads waits for a frozen disk. Exit handlers that you register after
 // holdfast_open run earlier, and so does the shutdown of an interpreter: if they destroy what your callbacks use, call
-// holdfast_close first.
+// holdfast_close first. If a later exit handler of yours makes a holdfast_call, that member's callbacks run during it.
 
 #ifndef HOLDFAST_H
 #define HOLDFAST_H

@@ -13,8 +13,12 @@ final class Callbacks: Sendable {
     private let isOpen = Lock(true)
     private let running = DispatchGroup()
 
-    /// Set once the library's exit handlers have begun, when the host may have destroyed whatever its callbacks use.
-    private static let isExiting = Atomic(false)
+    /// The thread that runs the exit handlers, once the library's have begun; 0 before that.
+    ///
+    /// The host may then have destroyed whatever its callbacks use.
+    private static let exitingThread = Atomic<pthread_t>(0)
+    /// Whether a later exit handler of the host waits for a request to this member.
+    private let isRequestedAtExit = Atomic(false)
 
     private static let marker: pthread_key_t = {
         var key = pthread_key_t()
@@ -33,7 +37,9 @@ final class Callbacks: Sendable {
 
     /// Runs a callback; returns nil instead after ``close()`` or ``closeAllForExit()``.
     func run<Value>(_ callback: () -> Value) -> Value? {
-        guard !Self.isExiting.load(ordering: .acquiring) else { return nil }
+        guard Self.exitingThread.load(ordering: .acquiring) == 0 || isRequestedAtExit.load(ordering: .acquiring) else {
+            return nil
+        }
         let isAdmitted = isOpen.withLock { isOpen in
             if isOpen { running.enter() }
             return isOpen
@@ -51,7 +57,17 @@ final class Callbacks: Sendable {
     /// Admits no more callbacks of any member.
     ///
     /// It does not wait for running ones, which may need a lock that the exiting thread holds.
-    static func closeAllForExit() { isExiting.store(true, ordering: .releasing) }
+    static func closeAllForExit() { exitingThread.store(pthread_self(), ordering: .releasing) }
+
+    /// Runs a request of the host, and admits callbacks meanwhile if an exit handler makes it.
+    ///
+    /// Such a handler relies on its callbacks. Any other thread may merely not have noticed the exit.
+    func admitting<Value>(during request: () throws(HoldfastError) -> Value) throws(HoldfastError) -> Value {
+        guard Self.exitingThread.load(ordering: .acquiring) == pthread_self() else { return try request() }
+        isRequestedAtExit.store(true, ordering: .releasing)
+        defer { isRequestedAtExit.store(false, ordering: .releasing) }
+        return try request()
+    }
 
     /// Admits no more callbacks, and blocks until the running ones have returned.
     func close() {

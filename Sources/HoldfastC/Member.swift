@@ -120,8 +120,10 @@ final class Member: Sendable {
     func respond(to request: ControlMessage) throws(HoldfastError) -> ControlMessage {
         if request.kind == "batch" { try checkBatch(request) }
         do throws(HoldfastError) {
-            return try requests.run { [session] () async throws(HoldfastError) in
-                try await session.respond(to: request) { _ in }
+            return try callbacks.admitting { () throws(HoldfastError) in
+                try requests.run { [session] () async throws(HoldfastError) in
+                    try await session.respond(to: request) { _ in }
+                }
             }
         } catch {
             throw error.code == .cancelled ? .memberClosed : error

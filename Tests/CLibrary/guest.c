@@ -183,10 +183,13 @@ static void syncs_at_an_exit(void) {
 }
 
 static void call_after_exit_handlers(void) {
-    // From here on, a callback fails the test. This request logs an error before it returns.
+    // This call logs an error before it returns, and a callback would fail the test.
     member.is_closed = true;
     const char *const invalid[] = {"no region"};
-    OK(holdfast_apply_append(member.plug, 1000, 0, &blue, 1, invalid, 1));
+    OK(holdfast_apply_append(member.plug, ++member.index, 0, &blue, 1, invalid, 1));
+    // A request needs proposals.
+    member.is_closed = false;
+    deploy(&member);
 }
 
 static void runs_no_callback_at_an_exit(void) {
