@@ -23,11 +23,19 @@ import Testing
         #expect(try target.statistics("eu")["entries"] as? Int == 0)
     }
 
-    @Test("standard input is refused at the second queue, even if malformed lines are skipped") func stream() throws {
+    @Test("so is a file on standard input") func redirected() throws {
         let target = try ToolStore()
-        let outcome = try target.run("append", "--region", "ap", "--skip-malformed", input: try export())
+        #expect(try target.run("append", "--region", "eu", input: try export()).status != 0)
+        #expect(try target.statistics("eu")["entries"] as? Int == 0)
+    }
+
+    @Test("a pipe is refused at the second queue, even if malformed lines are skipped") func stream() throws {
+        let target = try ToolStore()
+        let script = #"cat | TMPDIR="$2" "$0" append "$1" --region ap --skip-malformed"#
+        let arguments = ["-c", script, Tool.path("holdfast"), target.path, target.directory.path]
+        let outcome = try Tool.run(arguments, input: try export(), program: "/bin/sh")
         #expect(outcome.status != 0 && outcome.errorOutput.contains("Earlier batches are committed"))
-        #expect(!outcome.errorOutput.contains("holdfast append"))
+        #expect(outcome.errorOutput.contains("--as-new") && !outcome.errorOutput.contains("holdfast append"))
     }
 
     @Test("one region's entries can be queued for another") func oneQueue() throws {

@@ -58,8 +58,8 @@ final class AppendRun {
             // same store, which holds the write lock until its output has been read.
             let state = isStream ? try command.argument.openReader().state() : try await store.openIfNeeded().state()
             for region in command.regions { try state.check(region, command.argument.store) }
+            if !isStream { try Self.checkHasOneQueue(inputPath) }
             if let file = command.file, source.size != nil {
-                try Self.checkHasOneQueue(file)
                 try await order?.check(file: file, in: try await store.openIfNeeded())
             }
             malformed = try await appendAll()
@@ -77,9 +77,14 @@ final class AppendRun {
 
     // MARK: Reading
 
+    /// The path under which the input can be opened again, unless it is a stream.
+    private var inputPath: String { command.file.flatMap { $0 == "-" ? nil : $0 } ?? "/dev/stdin" }
+
     /// Refuses an export of several queues in advance, so that nothing is half done; other files are not read twice.
     private static func checkHasOneQueue(_ file: String) throws {
-        var (reader, decoder) = (try ObjectReader(file), InputWrites(ignoresIdentities: true))
+        // Only a regular file has a size. A terminal cannot be read twice.
+        guard var reader = try? ObjectReader(file), reader.size != nil else { return }
+        var decoder = InputWrites(ignoresIdentities: true)
         while let object = try reader.next() {
             do throws(MalformedLine) {
                 _ = try decoder.decode(object)
@@ -178,7 +183,9 @@ final class AppendRun {
             let progress =
                 commits.count == read
                 ? "Nothing was queued."
-                : "Earlier batches are committed. If they belong to another region, remove them with 'holdfast drop'."
+                : "Earlier batches are committed. If they are from another region's queue, remove them with "
+                    + "'holdfast drop', and append the right export with --as-new: the queue remembers the dropped "
+                    + "identities, and would skip those writes as duplicates."
             throw Self.mixedQueuesFailure(fault, at: object, progress: progress)
         }
         // A missing --incarnation affects all lines, so skipping them would skip the whole input.
@@ -245,8 +252,7 @@ final class AppendRun {
     /// `saved`: The file with the rest of a pipe.
     private func adviseOnOrder(saved: String?, in failure: inout Failure) -> Bool {
         guard let order, order.hasReadQueues, commits.committed > 0 else { return false }
-        let input = command.file.flatMap { $0 == "-" ? nil : $0 } ?? "/dev/stdin"
-        guard let file = isStream ? saved : input else { return false }
+        guard let file = isStream ? saved : inputPath else { return false }
         guard order.accepts(file: file) else {
             failure.append(
                 "The rest of the input has not passed the check for newer writes. Compare it with the queue yourself, "
