@@ -153,7 +153,7 @@ import Testing
     }
 
     @Test(
-        "empty queues remember one range from version 11 on, and all while one of them has writes",
+        "empty queues remember 256 ranges from version 11 on, and all while one of them has writes",
         arguments: [10, 11]
     )
     func gaps(version: UInt32) async throws {
@@ -170,9 +170,9 @@ import Testing
                 Int(try view.count(.seen(try view.regionRow("eu")?.number ?? 0)))
             }
         }
-        #expect(try await rows(draining: ["eu"], minutes: 1...20) == 20)
-        // One row has the floor, and one the last range.
-        #expect(try await rows(draining: ["eu", "ap"], minutes: 21...40) == (version == 10 ? 40 : 2))
+        #expect(try await rows(draining: ["eu"], minutes: 1...300) == 300)
+        // One more row has the floor.
+        #expect(try await rows(draining: ["eu", "ap"], minutes: 301...310) == (version == 10 ? 310 : 257))
         await machine.close()
         #expect(try StoreCheck.run(StoreReader.open(machine.store.path), .full).findings.map(\.message) == [])
         withExtendedLifetime(directory) {}

@@ -185,8 +185,7 @@ struct Move: AsyncParsableCommand, Interruptible {
             throw Failure(
                 .other,
                 code: "identityBelowFloor",
-                "Nothing was moved. The target remembers at most \(StoreLimits.seenRangesMax) ranges of sequence "
-                    + "numbers and \(StoreLimits.seenIncarnationsMax) incarnations of an origin. It would reject "
+                "Nothing was moved. The target remembers only the latest identities of an origin. It would reject "
                     + "\(counted(count, "write")) as older than those, the first at position \(first) of '\(region)', "
                     + "and so could its receiver. To move all writes under new identities, add --as-new.",
                 next: Advice.typedCommand(without: "--if-plan").replacing(" --skip-accepted", with: "") + " --as-new",

@@ -9,6 +9,11 @@ package import ReplayFormat
 // entries differently, so no decision may depend on what is still buffered.
 
 extension StoreTransaction {
+    /// How many ranges of an origin's sequence numbers an empty queue keeps; it is part of the replicated rules.
+    ///
+    /// The numbering needs only the last one. The others recognise recent writes that an operator appends again.
+    private static var settledRangesMax: Int { 256 }
+
     /// Queues the writes of the log entry at `index`; call ``flushAllSingleWrites()`` before any other kind of change.
     ///
     /// - Parameters:
@@ -18,7 +23,7 @@ extension StoreTransaction {
     ///   - time: The time from which the age of the writes counts; at least `now`.
     ///   - now: The log's time, by which older entries expire.
     ///   - numbering: The numbering, which has recorded this write; nil if the log has none.
-    ///   - forgetsGaps: Whether queues without entries keep only the last range of the origin's sequence numbers.
+    ///   - forgetsGaps: Whether queues without entries keep only the last ranges of the origin's sequence numbers.
     /// - Throws: `HoldfastError`, if the store has failed.
     package mutating func appendCommitted(
         _ writes: [NewWrite],
@@ -51,15 +56,15 @@ extension StoreTransaction {
         let first = try committedIdentity(for: valid.count, in: queues, at: time, numbering: numbering)
         let last = first.sequence + UInt64(valid.count - 1)
         let numbered = NewWrite.numbered(valid, from: first)
-        // Each jump of the sequence numbers adds a range. The earlier ranges matter only while one of the queues has
-        // such writes, because a move between the queues must recognise them as duplicates.
+        // Each jump of the sequence numbers adds a range. The queues keep them all while one of them has such writes,
+        // because a move between the queues must recognise them as duplicates.
         let isSettled =
             forgetsGaps
             && queues.allSatisfy { $0.row.entries == 0 && $0.row.counters.dead == 0 && $0.singles.count == 0 }
         for queue in queues {
             let seen = try deduplicationState(of: queue, origin: first.origin)
             seen.ranges.insert(incarnation: first.incarnation, first: first.sequence, last: last)
-            seen.ranges.trim(rangesMax: isSettled ? 1 : StoreLimits.seenRangesMax)
+            seen.ranges.trim(rangesMax: isSettled ? Self.settledRangesMax : StoreLimits.seenRangesMax)
             for write in numbered {
                 try bufferSingleWrite(write, enqueuedAt: time, in: queue)
                 queue.tally.accept(1, bytes: write.rawBytes)

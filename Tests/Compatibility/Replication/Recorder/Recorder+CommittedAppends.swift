@@ -42,10 +42,11 @@ extension Recorder {
 
     /// Shows that the gaps in an origin's numbers are forgotten only once all of its queues are empty.
     private func commitToEmptyQueues() async throws {
-        for regions: [RegionID] in [["eu"], ["ap"], ["eu", "ap"]] {
-            for region in regions { try await run(.drain(region, max: .max)) }
-            try await openSession(nonce: 9, wallTime: now)
-            try await commit(to: ["eu", "ap"])
+        var time = now
+        for drained: [RegionID] in Array(repeating: [], count: 256) + [["eu"], ["eu", "ap"]] {
+            for region in drained { try await run(.drain(region, max: .max)) }
+            time = time.advanced(by: 60_000)
+            try await commit(to: ["eu", "ap"], time: time)
         }
     }
 

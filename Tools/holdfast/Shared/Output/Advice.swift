@@ -176,7 +176,7 @@ enum Advice {
         let next = floor.map { ", such as \($0.incarnation &+ 1)" } ?? ""
         return " Do not append a write again that the region may have received already. A new write needs an identity "
             + "within that window: a greater sequence, or a greater incarnation\(next), on its line, or by --incarnation "
-            + "for lines without one."
+            + "for lines without one. To queue a write that the region still lacks, such as a drained one, add --as-new."
     }
 
     /// The names of a store's regions; empty where the store cannot be read.
