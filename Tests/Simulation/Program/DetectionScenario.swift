@@ -35,6 +35,8 @@ final class DetectionScenario: @unchecked Sendable {
                 if !new.isEmpty { await client.retrying { try await $0.append(new: new, to: [Self.region]) } }
             }
         }
+        // Silence counts only from the failure detector's first round on, which follows the configuration within a second.
+        await pause(1000 + suspectAfter / 8)
         await awaitRecovery(within: 60_000)
         for _ in 0..<4 * plan.rounds { await playRound() }
     }
