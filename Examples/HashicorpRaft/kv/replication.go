@@ -51,6 +51,7 @@ type health struct {
 	Regions  []struct {
 		Region      string
 		Entries     uint64
+		OldestMs    int64
 		NeedsResync bool
 	}
 }

@@ -32,20 +32,20 @@ func (s *Store) isSnapshotDue() bool {
 	if snapshots, err := s.snapshots.List(); err == nil && len(snapshots) > 0 {
 		index, size = snapshots[0].Index, snapshots[0].Size
 	}
-	if s.raft.AppliedIndex() < index+s.config.Raft.SnapshotThreshold {
+	if applied := s.raft.AppliedIndex(); applied < index || applied-index < s.config.Raft.SnapshotThreshold {
 		return false
 	}
 	return s.fsm.bytesSinceSnapshot.Load() >= size || !s.hasBacklog()
 }
 
-// hasBacklog reports whether a queue has more entries than the log gets between two snapshots; false if it is unknown.
+// hasBacklog reports whether a queue's entries have waited since before the last check; false if that is unknown.
 func (s *Store) hasBacklog() bool {
 	var h health
 	if !s.fsm.isEnabled() || s.fsm.plug.Call("health", nil, &h) != nil {
 		return false
 	}
 	for _, region := range h.Regions {
-		if region.Entries >= s.config.Raft.SnapshotThreshold {
+		if region.Entries > 0 && region.OldestMs >= s.config.Raft.SnapshotInterval.Milliseconds() {
 			return true
 		}
 	}
