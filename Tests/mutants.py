@@ -841,7 +841,7 @@ MUTANTS = [
     (
         "the ranges of committed writes grow without a limit",
         STORE + "Write/StoreTransaction+Committed.swift",
-        "seen.ranges.trim(rangesMax: isSettled ? 1 : StoreLimits.seenRangesMax)",
+        "seen.ranges.trim(rangesMax: isSettled ? Self.settledRangesMax : StoreLimits.seenRangesMax)",
         "if !ON { @ }",
         "NumberingTests/manyJumps",
     ),
@@ -876,8 +876,8 @@ MUTANTS = [
     (
         "emergency: raise-version trusts the reports after a restart",
         REPLICA + "ReplicatedController+Version.swift",
-        "replica.mayLackMembers(knowing: reports.count)",
-        "(!ON && @)",
+        "replica.unheardMembers",
+        "(ON ? [] : @)",
         "MemberRequestTests/absent",
     ),
     (
@@ -885,6 +885,13 @@ MUTANTS = [
         REPLICA + "Replica/Replica+Report.swift",
         "!table.hasListenedForOthers",
         "(ON || @)",
+        "WrongClockTests/lonePlug",
+    ),
+    (
+        "emergency: a restarted plug takes its own clock for a majority",
+        REPLICA + "Replica/Replica+Report.swift",
+        "!unheardMembers.isEmpty",
+        "!ON && @",
         "WrongClockTests/lonePlug",
     ),
     (
@@ -904,8 +911,8 @@ MUTANTS = [
     (
         "emergency: append mixes the entries of two queues",
         "Sources/TextFormats/Input/WriteLine.swift",
-        "if wasEntry, let region",
-        "if !ON, wasEntry, let region",
+        "if wasEntry, fields.enqueuedAt",
+        "if !ON, wasEntry, fields.enqueuedAt",
         "MixedQueuesTests",
     ),
     (

@@ -36,12 +36,14 @@ final class HostedPlugs: Sendable {
     func path(_ member: Int) -> String { directory.appending("m\(member)") }
     func failure(of member: Int) -> HoldfastError? { self[member].replica.stateMachine.failure }
 
-    /// Opens a member, and repeats the plugs' own entries after its durable index.
-    func open(_ member: Int, _ change: (inout ReplicaOptions) -> Void = { _ in }) async throws {
+    /// Opens a member, and repeats the plugs' own entries after its durable index if it `repeats` them.
+    func open(_ member: Int, repeats: Bool = true, _ change: (inout ReplicaOptions) -> Void = { _ in }) async throws {
         let plug = try await Plugs.open(path(member), "m\(member)", change: change)
         state.withLock { state in
             let durableIndex = plug.durableIndex
-            for entry in state.entries where entry.index > durableIndex { plug.apply(entry.command, at: entry.index) }
+            for entry in state.entries where repeats && entry.index > durableIndex {
+                plug.apply(entry.command, at: entry.index)
+            }
             state.plugs[member] = plug
         }
     }

@@ -1,3 +1,4 @@
+import Foundation
 import Holdfast
 import HoldfastTextFormats
 import RaftApply
@@ -70,21 +71,22 @@ import Testing
 
     @Test("after a restart, an upgrade is not completed while a member may be down") func absent() async throws {
         let plugs = try await HostedPlugs(count: 0)
-        for member in 0..<2 { try await plugs.start(member) }
+        for member in 0..<3 { try await plugs.start(member) }
         // Without `configure`, which raises the version of a new deployment, the log stays at the first one.
         let command = FailoverCommand.configure(Replicas.configuration, limits: nil, force: false, ifEpoch: nil)
         _ = try await ReplicaSession(plugs[0].replica).execute(command)
+        try await until { (try? String(contentsOfFile: plugs.path(0) + "/MEMBERS", encoding: .utf8)) == "m1\nm2\n" }
         await plugs.end()
-        for member in 0..<2 { try await plugs.open(member) { $0.proposalMilliseconds = 4000 } }
+        for member in 0..<2 { try await plugs.open(member, repeats: false) { $0.proposalMilliseconds = 1000 } }
         for member in 0..<2 { plugs.connect(member) }
         let target = ReplicatedController(plugs[0]).target
         try await until { try await target.memberStatus().required("members") == ["m0", "m1"] }
         func notices() async throws -> [String] { try await Self.ask("health {}", target).optional("notices") ?? [] }
         #expect(try await notices().count == 1)
-        async let guessed = Self.refusal("raise-version {}", target)
-        async let stated = Self.refusal(#"raise-version {"members":3}"#, target)
-        #expect(await [guessed, stated] == [.illegalTransition, .illegalTransition])
-        try await until { (try? await Self.ask(#"raise-version {"members":2}"#, target)) != nil }
+        #expect(await Self.refusal("raise-version {}", target) == .illegalTransition)
+        try await until { (try? await Self.ask(#"forget {"member":"m2"}"#, target)) != nil }
+        #expect(await Self.refusal(#"raise-version {"members":3}"#, target) == .illegalTransition)
+        try await until { (try? await Self.ask("raise-version {}", target)) != nil }
         #expect(target.commandVersion == FailoverCommand.versionMax)
         #expect(try await notices() == [])
         await plugs.end()

@@ -1,12 +1,13 @@
 import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
-import RaftApply
 import RegionFailover
 import ReplayFormat
 import ReplayStore
 import TestSupport
 import Testing
+
+@testable import RaftApply
 
 @Suite("Replicas with wrong wall clocks", .throttled) struct WrongClockTests {
     private static let day: Int64 = 86_400_000
@@ -27,8 +28,10 @@ import Testing
         func sleep(milliseconds: Int64) async throws { try await SystemTime().sleep(milliseconds: milliseconds / 20) }
     }
 
-    @Test("the only plug of a cluster makes up its downtime", .timeout(minutes: 2)) func lonePlug() async throws {
-        let cluster = try await HostedPlugs(count: 1)
+    @Test("the only plug of a cluster makes up its downtime, but not one whose peer is absent", arguments: [1, 2])
+    func lonePlug(members: Int) async throws {
+        let cluster = try await HostedPlugs(count: members)
+        if members > 1 { try await until { FileSystem.exists(cluster.path(0) + "/MEMBERS") } }
         await cluster.end()
         let machine = try await FailoverStateMachine.open(at: cluster.path(0), cluster: [7], options: .small)
         var options = ReplicaOptions(name: "m0")
@@ -42,10 +45,12 @@ import Testing
                 plug.apply(entry, at: index)
             }
         }
-        try await until {
+        func hasJumped() async throws -> Bool {
             try await ReplicatedController(plug).checkDigest()
             return machine.time.milliseconds > clock.wallMilliseconds - Self.day / 2
         }
+        try await until { try await plug.replica.readMembers().hasListenedForOthers }
+        #expect(try await hasJumped() == (members == 1))
         await plug.close()
         withExtendedLifetime(cluster) {}
     }

@@ -27,7 +27,8 @@ extension Replica {
             (copy) throws(HoldfastError) in try file.copyStore(from: path, to: copy)
         }
         guard isInstalled else {
-            if engine.hasDeliveredCommand.withLock({ $0 }), file.manifest.index < stateMachine.applied.index {
+            let lacksChanges = file.manifest.index < stateMachine.holder.published.lastChangeIndex
+            if engine.hasDeliveredCommand.withLock({ $0 }), lacksChanges {
                 engine.mayHaveIgnoredRestore.withLock { $0 = true }
                 recordIgnored(file.manifest)
             }

@@ -14,8 +14,6 @@ struct ReplicaCondition: Sendable {
     var table: MemberTable
     /// When this member last published its report, on its steady clock; nil before the first one.
     var reportedAt: Int64?
-    /// When it published its first report, on the same clock.
-    var firstReportedAt: Int64?
     /// When this member was created, on the same clock.
     let startedAt: Int64
     /// The indices that other members have reached and this one has not, each with the time when it learned of that.

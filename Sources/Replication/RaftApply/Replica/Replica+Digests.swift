@@ -66,20 +66,13 @@ extension Replica {
         } while (try? await clock.source.coarse.sleep(milliseconds: options.maintenanceMilliseconds)) != nil
     }
 
-    /// Whether the cluster may have more than the `count` members whose reports have arrived.
+    /// Whether the cluster may have more than the `count` members whose reports have arrived within `milliseconds`.
     ///
     /// A plug learns of the others only from their reports, and forgets them at a restart. Clusters usually have an odd
     /// size, so an even count then suggests a member that is still down. It gets as much time to return as it would get
     /// from a plug that had kept running.
-    func mayLackMembers(knowing count: Int) -> Bool {
-        guard case .callbacks = source else { return false }
-        let now = clock.steadyMilliseconds
-        let listened = now - (condition.withLock { $0.firstReportedAt } ?? now)
-        return mayLackMembers(knowing: count, after: listened, isRestart: isRestart)
-    }
-
-    /// The rule for a plug that has been listening for `milliseconds`.
     func mayLackMembers(knowing count: Int, after milliseconds: Int64, isRestart: Bool) -> Bool {
+        guard case .callbacks = source else { return false }
         let expectsAnother = isRestart && count.isMultiple(of: 2)
         return milliseconds < (expectsAnother ? PluggedEngine.memberExpiryMilliseconds : options.reportMillisecondsMax)
     }

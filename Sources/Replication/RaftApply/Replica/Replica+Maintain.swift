@@ -65,7 +65,10 @@ extension Replica {
             if !isIdle { stored.synced = try await sync(&rounds) ?? stored.synced }
             // After a kill, one unsynced call on record suffices to notice a host that skips them all. Only the apply
             // loop records calls, so the first one after a sync must not wait for others.
-            if case .callbacks(let engine) = source { engine.applyQueue.expediteNext() }
+            if case .callbacks(let engine) = source {
+                engine.applyQueue.expediteNext()
+                engine.storeKnownMembers()
+            }
             if !isIdle { rounds.liveBytes = try await stateMachine.store.pageBytes().live }
             stored.space = space(liveBytes: rounds.liveBytes)
             return stored

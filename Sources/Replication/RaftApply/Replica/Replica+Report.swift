@@ -10,8 +10,9 @@ extension Replica {
     ///
     /// If a round is overdue, the member reports without it. The other members thus learn what is wrong with this one,
     /// and it learns whether one of them can take over.
-    func exchangeReports(_ rounds: StoreRounds) async -> HoldfastError? {
+    func exchangeReports(_ rounds: StoreRounds, isRestart: Bool) async -> HoldfastError? {
         var version: UInt64 = 0
+        var firstReportAt: Int64?
         while true {
             let overdue = options.maintenanceMilliseconds + options.maintenanceMilliseconds / 2
             await rounds.ended.wait(for: nil, after: version, atMost: overdue, by: clock.source.coarse)
@@ -26,9 +27,12 @@ extension Replica {
                 }
                 try await engine.report(makeReport(stored))
                 let now = clock.steadyMilliseconds
-                condition.withLock { ($0.reportedAt, $0.firstReportedAt) = (now, $0.firstReportedAt ?? now) }
+                condition.withLock { $0.reportedAt = now }
+                firstReportAt = firstReportAt ?? now
                 let reports = try await readMembers().members.map(\.report)
-                try compareDigests(stored.digests, reports, mayLackMembers: mayLackMembers(knowing: reports.count))
+                let listened = now - (firstReportAt ?? now)
+                let mayLack = mayLackMembers(knowing: reports.count, after: listened, isRestart: isRestart)
+                try compareDigests(stored.digests, reports, mayLackMembers: mayLack)
                 await follower?.discardHistoryIfDue()
             } catch {
                 guard error.isOutage else { return stateMachine.stop(error) }
@@ -70,6 +74,7 @@ extension Replica {
         // A plug rebuilds the reports from the log, and has all earlier ones only once its own report has come back.
         let isComplete = condition.withLock { $0.reportedAt != nil }
         let reports = try await engine.members()
+        let knowsOthers = reports.count > 1 || !unheardMembers.isEmpty
         let applied = stateMachine.applied.index
         return condition.withLock { condition in
             let (now, wall) = (clock.steadyMilliseconds, clock.source.wallMilliseconds)
@@ -78,8 +83,8 @@ extension Replica {
             condition.recordBacklog(applied: applied, now: now)
             let table = condition.table
             if isComplete, table.isAlone { clock.acceptPauses() }
-            // A plug may know only its own report at first, which counts as a majority only once no other has followed.
-            let votesMin = isPlug && !table.hasListenedForOthers ? 2 : 1
+            // A plug may have only its own report, which is a majority only if the cluster has no other member.
+            let votesMin = isPlug && (knowsOthers || !table.hasListenedForOthers) ? 2 : 1
             let agreed = table.majorityOffset(own: wall - clock.steadyMilliseconds, votesMin: votesMin)
             clock.setWallClockBounds(majority: agreed, peers: table.peerOffset)
             admission.withLock { $0.update(table.live) }

@@ -81,8 +81,6 @@ public final class Replica: Sendable {
     let leases: LeaseTracker
     let primaryChanges: PrimaryChanges
     let whileLeading: (@Sendable (Replica) async throws -> Void)?
-    /// Whether the member had a state when it was created.
-    let isRestart: Bool
 
     // State that must agree shares one lock, and its type states the invariant. Only `admission` is ever taken while
     // another of these is held.
@@ -101,6 +99,9 @@ public final class Replica: Sendable {
     let outbox = Lock<Outbox?>(nil)
 
     package var isPlug: Bool { follower == nil }
+
+    /// The members that a plug knew before its restart, and has not heard from since.
+    var unheardMembers: [String] { if case .callbacks(let engine) = source { engine.unheardMembers } else { [] } }
 
     /// The reader of the log; nil for a plug.
     var follower: LogFollower? {
@@ -190,7 +191,6 @@ public final class Replica: Sendable {
         self.engine = engine
         self.source = source
         self.options = options
-        isRestart = stateMachine.applied.index > 0
         gauges = StoreGauges(stateMachine.store.options.metrics)
         leases = LeaseTracker(time)
         primaryChanges = PrimaryChanges(options.logger)
@@ -217,9 +217,12 @@ public final class Replica: Sendable {
             }
             // A plug applies entries on a thread of its own. If the disk blocks it, the other tasks must go on.
             let executor: (any TaskExecutor)? = if case .callbacks = source { globalConcurrentExecutor } else { nil }
-            let status = StoreRounds(synced: stateMachine.applied.index)
+            let initialIndex = stateMachine.applied.index
+            let status = StoreRounds(synced: initialIndex)
             group.addTask(executorPreference: executor) { await self.runStoreMaintenance(status) }
-            group.addTask(executorPreference: executor) { await self.exchangeReports(status) }
+            group.addTask(executorPreference: executor) {
+                await self.exchangeReports(status, isRestart: initialIndex > 0)
+            }
             group.addTask(executorPreference: executor) { await self.runElectionLoop() }
             for loop in [assessCondition, watchRegions, requestDigests] {
                 group.addTask(executorPreference: executor) {
