@@ -73,7 +73,7 @@ FAULTS = {
 ROWS = [f"{victim}: {fault}" for victim, faults in FAULTS.items() for fault in faults]
 ROWS += ["all of etcd: frozen", "all replicas: slow disk"]
 # The problems that this deployment has by design: it uses no TLS, ap and sa have no receiver, and sa falls silent.
-EXPECTED = re.compile(r"Other machines reach|\d+ writes for (ap|sa) wait|sa is suspect")
+EXPECTED = re.compile(r"Other machines reach|\d+ writes? for (ap|sa) wait|sa is suspect")
 # The promises must hold for this long without a break.
 STEADY_SECONDS = 5
 

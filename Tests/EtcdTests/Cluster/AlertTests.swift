@@ -109,7 +109,7 @@ struct AlertTests {
             $0.problem.hasPrefix("us is responding again after a failover")
         }
         let problem = try #require(found)
-        #expect(problem.problem.contains("it still has 5 writes queued"), "\(problem)")
+        #expect(problem.problem.contains("5 writes are still queued for it"), "\(problem)")
         try await follow(problem)
         let state = try await wait(cluster, "/state") { _ in true }
         #expect(state.contains(#""region":"us","role":"secondary","state":"healthy""#), "\(state)")

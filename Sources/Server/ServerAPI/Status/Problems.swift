@@ -220,7 +220,7 @@ extension ClusterStatus {
         let pending = region.entries > 0 ? "&maximumPending=\(most)" : ""
         let received =
             region.entries > 0
-            ? "it still has \(region.queuedWrites), the oldest for \(duration(region.oldestMs))"
+            ? "\(region.queued("is", "are")) still queued for it, the oldest for \(duration(region.oldestMs))"
             : "it has received everything"
         return Problem(
             .awaitsReadmission,
@@ -237,7 +237,7 @@ extension ClusterStatus {
         let reason = region.pauseReason.isEmpty ? "no reason was given" : region.pauseReason
         return Problem(
             .paused,
-            text: "The replay to \(region.region) is paused, with \(region.queuedWrites): \(reason)",
+            text: "The replay to \(region.region) is paused, and \(region.queued("waits", "wait")): \(reason)",
             next: "curl -d '' \(shellQuoted(address + "/resume?region=\(region.region)"))"
         )
     }
@@ -247,7 +247,7 @@ extension ClusterStatus {
             .noAddress,
             text:
                 """
-                \(region.region) has \(region.queuedWrites), because the \(isLocal ? "node" : "leader") has \
+                \(region.queued("for \(region.region) waits", "for \(region.region) wait")), because the \(isLocal ? "node" : "leader") has \
                 no address for this region.
                 """,
             advice: "start \(nodes) with --region \(region.region)=URL, or add the region to the file of --config"
@@ -270,7 +270,7 @@ extension ClusterStatus {
     private func deliveryProblem(_ region: Region, _ address: String) -> Problem? {
         let query = "?region=\(region.region)"
         guard let failure = region.delivery?.failure else { return nil }
-        let queued = region.queuedWrites
+        let queued = region.queued("queued", "queued")
         guard failure.reason == "refused" else {
             return Problem(
                 .sendsFail,
@@ -417,5 +417,8 @@ extension ClusterStatus.Region {
 func shellQuoted(_ text: String) -> String { "'" + text.replacing("'", with: #"'\''"#) + "'" }
 
 extension ClusterStatus.Region {
-    fileprivate var queuedWrites: String { entries == 1 ? "1 write queued" : "\(entries) writes queued" }
+    /// The number of queued writes, followed by the words that agree with it.
+    fileprivate func queued(_ singular: String, _ plural: String) -> String {
+        entries == 1 ? "1 write \(singular)" : "\(entries) writes \(plural)"
+    }
 }
