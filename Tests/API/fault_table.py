@@ -284,7 +284,7 @@ def main() -> None:
         # Only the first process of a new PID namespace may change the mounts and the network around it.
         assert os.getpid() == 1, "A row must run in namespaces of its own."
         times = play_here(arguments.rows, arguments.deadline)
-        print(*(f"{what} after {seconds:.0f} s" for what, seconds in times.items()), sep=", ", end="")
+        print(*(f"{what} after {seconds:.1f} s" for what, seconds in times.items()), sep=", ", end="")
         return
     rows, failed = [row for row in ROWS if re.search(arguments.rows, row)] * arguments.repeat, 0
     if not rows:
