@@ -26,7 +26,7 @@ import Testing
 
     @Test(
         "replay --post treats any 2xx status as a delivery, and describes its content in lines and headers",
-        arguments: [200, 202, 204]
+        arguments: Rounds.allInCI([200, 202, 204])
     )
     func delivered(status: Int) throws {
         let outcome = try post("/\(status)", headers: "Authorization: Bearer secret\nX-Trace: 7\n")
@@ -87,7 +87,7 @@ import Testing
 
     @Test(
         "replay --post treats any other answer as a refusal",
-        arguments: ["400", "422", "500"]
+        arguments: Rounds.allInCI(["400", "422", "500"])
     )
     func refused(path: String) throws {
         try receiver.store.run(

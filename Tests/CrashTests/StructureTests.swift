@@ -20,7 +20,7 @@ import Testing
         let right = StructureJudge(try #require(whole.images.first?.lines))
         try #require(!whole.isSignalled && right.isWhole, "\(whole)")
         let bits = try StructureBits(store)
-        let places = bits.sample(Rounds.requested ?? standard, seed: Self.seed)
+        let places = bits.sample(Rounds.requested ?? Rounds.count(standard / 2, inCI: standard), seed: Self.seed)
         var (tally, bad) = (StructureTally(), 0)
         var left = places[...]
         while !left.isEmpty, bad < 20 {

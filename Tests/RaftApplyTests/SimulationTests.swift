@@ -39,12 +39,12 @@ import Testing
 
     @Test(
         "deliveries go on although a member is sick",
-        arguments: [
+        arguments: Rounds.allInCI([
             "plug --fault hungDisk --victim follower", "plug --fault withheldEntries --victim follower",
             "plug --fault frozenDisk --victim leader", "plugWithBoth --fault hungDisk --victim leader",
             "plugWithIsLeading --fault withheldEntries --victim leader", "log --fault frozenDisk --victim leader",
             "log --fault withheldEntries --victim leader",
-        ]
+        ])
     )
     func sickMember(situation: String) async throws { try await simulate(on: situation) }
 
@@ -76,13 +76,13 @@ import Testing
 
     @Test(
         "behind a failing load balancer, a silent region is suspect in time, and one that returns in time never is",
-        arguments: ["local", "log", "plug"]
+        arguments: Rounds.allInCI(["local", "log", "plug"])
     )
     func detection(setup: String) async throws {
         try await simulate("--scenario detection --members 3 --rounds \(setup == "local" ? 8 : 2) --setup \(setup)")
     }
 
-    @Test("only a region that reaches the controller is promoted", arguments: ["local", "log", "plug"])
+    @Test("only a region that reaches the controller is promoted", arguments: Rounds.allInCI(["local", "log", "plug"]))
     func successor(setup: String) async throws {
         try await simulate("--scenario successor --members 3 --rounds \(setup == "local" ? 8 : 2) --setup \(setup)")
     }
@@ -101,7 +101,9 @@ import Testing
 
     @Test(
         "a restore loses no later write, and hides no loss",
-        arguments: ["plugWithIsLeading --fault rollback", "plug --fault newCluster", "log --fault logGoesBack"]
+        arguments: Rounds.allInCI([
+            "plugWithIsLeading --fault rollback", "plug --fault newCluster", "log --fault logGoesBack",
+        ])
     )
     func restore(situation: String) async throws { try await simulate(on: situation, rounds: 2) }
 

@@ -28,12 +28,15 @@ package func until(
     step: () async throws -> Void = {}
 ) async throws {
     let end = ContinuousClock.now + .seconds(600)
+    var checks = 0
     while try await !isSo() {
         guard !Task.isCancelled, ContinuousClock.now < end else {
             throw EndlessWait(description: "The condition at \(file):\(line) did not become true.")
         }
         try await step()
-        await Task.yield()
+        // A wait for another thread or process would otherwise keep a processor busy.
+        checks += 1
+        if checks.isMultiple(of: 16) { try? await Task.sleep(for: .milliseconds(1)) } else { await Task.yield() }
     }
 }
 

@@ -27,6 +27,9 @@ public enum Rounds {
     /// The value of an environment variable from `Tests/long-runs.txt`, or `quick` if it is not set.
     public static func count(_ quick: Int, variable: String) -> Int { setting(variable) ?? quick }
 
+    /// A count or a stride that makes a plain run cheaper than one in CI; a thorough run has the value of CI.
+    public static func count(_ plain: Int, inCI: Int) -> Int { isCI || isThorough ? inCI : plain }
+
     /// A seed that varies with the seed of the run, for a test that must pass with any seed.
     public static func seed(_ base: UInt64) -> UInt64 { base + UInt64(runSeed) }
 
