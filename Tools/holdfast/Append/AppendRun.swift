@@ -1,3 +1,4 @@
+import Glibc
 import HTTPTransport
 import Holdfast
 import HoldfastPlatform
@@ -58,7 +59,9 @@ final class AppendRun {
             // same store, which holds the write lock until its output has been read.
             let state = isStream ? try command.argument.openReader().state() : try await store.openIfNeeded().state()
             for region in command.regions { try state.check(region, command.argument.store) }
-            if !isStream { try Self.checkHasOneQueue(inputPath) }
+            // A caller can have consumed the beginning of a redirected file, which the check would read again.
+            let isAtStart = inputPath != "/dev/stdin" || lseek(STDIN_FILENO, 0, SEEK_CUR) == 0
+            if !isStream, isAtStart { try Self.checkHasOneQueue(inputPath) }
             if let file = command.file, source.size != nil {
                 try await order?.check(file: file, in: try await store.openIfNeeded())
             }
