@@ -75,7 +75,9 @@ import Testing
         // Without `configure`, which raises the version of a new deployment, the log stays at the first one.
         let command = FailoverCommand.configure(Replicas.configuration, limits: nil, force: false, ifEpoch: nil)
         _ = try await ReplicaSession(plugs[0].replica).execute(command)
-        try await until { (try? String(contentsOfFile: plugs.path(0) + "/MEMBERS", encoding: .utf8)) == "m1\nm2\n" }
+        try await until {
+            (try? String(contentsOfFile: plugs.path(0) + "/holdfast-members", encoding: .utf8)) == "m1\nm2\n"
+        }
         await plugs.end()
         for member in 0..<2 { try await plugs.open(member, repeats: false) { $0.proposalMilliseconds = 1000 } }
         for member in 0..<2 { plugs.connect(member) }
@@ -85,6 +87,8 @@ import Testing
         #expect(try await notices().count == 1)
         #expect(await Self.refusal("raise-version {}", target) == .illegalTransition)
         try await until { (try? await Self.ask(#"forget {"member":"m2"}"#, target)) != nil }
+        try plugs[0].sync()
+        #expect(try String(contentsOfFile: plugs.path(0) + "/holdfast-members", encoding: .utf8) == "m1\n")
         #expect(await Self.refusal(#"raise-version {"members":3}"#, target) == .illegalTransition)
         try await until { (try? await Self.ask("raise-version {}", target)) != nil }
         #expect(target.commandVersion == FailoverCommand.versionMax)

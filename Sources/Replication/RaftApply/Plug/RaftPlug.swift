@@ -226,6 +226,7 @@ public final class RaftPlug: Sendable {
     public func close() async {
         running.cancel()
         await running.value
+        engine.storeKnownMembers()
         engine.close()
         await replica.stateMachine.close()
     }
@@ -234,6 +235,8 @@ public final class RaftPlug: Sendable {
     private func waitUntilDeliveredIsApplied() async throws(HoldfastError) -> UInt64 {
         let pause = try await pauseApplyLoop()
         defer { pause.resume() }
+        // The engine need not deliver the entries again that have added or forgotten a member.
+        engine.storeKnownMembers()
         return try await replica.storeProcessedIndex(of: engine)
     }
 
