@@ -729,7 +729,7 @@ MUTANTS = [
     (
         "simulation: a write is dated a minute before its append",
         REPLICA + "ReplicatedController.swift",
-        "let now = replica.clock.now.time",
+        "let now = await replica.enqueueTime()",
         "@.advanced(by: ON ? -60_000 : 0)",
         "SimulationTests/expiry",
     ),
@@ -903,10 +903,10 @@ MUTANTS = [
     ),
     (
         "emergency: a write after a start from a backup has the time of the backup",
-        REPLICA + "ReplicatedController.swift",
-        "try? await replica.catchUpWithWallClocks()",
-        "if !ON { @ }",
-        "WrongClockTests/backup",
+        REPLICA + "Replica/Replica+Report.swift",
+        "return isKnown ? now",
+        "return ON || isKnown ? now",
+        "WrongClockTests/(backup|lonePlug)",
     ),
     (
         "emergency: append mixes the entries of two queues",

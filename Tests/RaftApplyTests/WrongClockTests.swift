@@ -31,7 +31,7 @@ import Testing
     @Test("the only plug of a cluster makes up its downtime, but not one whose peer is absent", arguments: [1, 2])
     func lonePlug(members: Int) async throws {
         let cluster = try await HostedPlugs(count: members)
-        if members > 1 { try await until { FileSystem.exists(cluster.path(0) + "/MEMBERS") } }
+        if members > 1 { try await until { FileSystem.exists(cluster.path(0) + "/holdfast-members") } }
         await cluster.end()
         let machine = try await FailoverStateMachine.open(at: cluster.path(0), cluster: [7], options: .small)
         var options = ReplicaOptions(name: "m0")
@@ -49,6 +49,11 @@ import Testing
             try await ReplicatedController(plug).checkDigest()
             return machine.time.milliseconds > clock.wallMilliseconds - Self.day / 2
         }
+        // This write precedes the jump, and must not age by it.
+        let controller = ReplicatedController(plug)
+        try await controller.append(key: "k", value: "v", to: "eu")
+        let enqueuedAt = try #require(try await controller.head(of: "eu").first?.enqueuedAt)
+        #expect(enqueuedAt.milliseconds > clock.wallMilliseconds - Self.day / 2)
         try await until { try await plug.replica.readMembers().hasListenedForOthers }
         #expect(try await hasJumped() == (members == 1))
         await plug.close()

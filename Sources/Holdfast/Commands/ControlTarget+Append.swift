@@ -30,8 +30,9 @@ extension ControlTarget {
     ) async throws(HoldfastError) -> FailoverOutcome {
         try AppendCall.check(writes, to: regions)
         await waitOutHandover(to: regions)
+        let time = await enqueueTime()
         let frames =
-            writes.isEmpty ? [] : LogFrame.build(writes, enqueuedAt: now, level: store.options.compressionLevel)
+            writes.isEmpty ? [] : LogFrame.build(writes, enqueuedAt: time, level: store.options.compressionLevel)
         return try await perform(command(frames), adding: regions.flatMap { _ in frames.map(\.bytes.count) })
     }
 

@@ -109,21 +109,20 @@ extension Replica {
     /// Otherwise that write would seem to be as old as the outage.
     func catchUpWithWallClocks() async throws(HoldfastError) {
         guard clock.source.wallMilliseconds - clock.now.time.milliseconds > 2000 else { return }
-        try await waitForFirstReports()
         if let readAt = condition.withLock({ $0.table.readAt }), clock.steadyMilliseconds - readAt < 100 { return }
         try await readMembers()
     }
 
-    /// Gives the members of a cluster that has just started from a backup the time to report their clocks.
+    /// The time from which the age of a new write counts.
     ///
-    /// Until they have, the log's time is that of the backup, and a new write would seem to be as old.
-    private func waitForFirstReports() async throws(HoldfastError) {
-        // The wait is counted in real time, because a test's clock may stand still.
-        for _ in 0..<30 where rollbacks > 0 && !clock.hasWallClockBounds {
-            guard clock.steadyMilliseconds - condition.withLock({ $0.startedAt }) < options.reportMillisecondsMax,
-                (try? await Task.sleep(for: .milliseconds(100))) != nil
-            else { return }
-            try await readMembers()
-        }
+    /// Until the wall clocks of a majority are known, the log's time may still have to jump over an outage, which would
+    /// make the write expire at once. A wall clock that is ahead only makes it expire late.
+    func enqueueTime() async -> Timestamp {
+        // After an error here, the proposal reports it.
+        try? await catchUpWithWallClocks()
+        let now = clock.now.time
+        // The first reports that a plug receives can be old ones, which the engine delivers again.
+        let isKnown = clock.hasWallClockBounds && (!isPlug || condition.withLock { $0.table.hasListenedForOthers })
+        return isKnown ? now : max(now, Timestamp(milliseconds: clock.source.wallMilliseconds))
     }
 }
