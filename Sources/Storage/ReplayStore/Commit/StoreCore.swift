@@ -217,10 +217,7 @@ final class StoreCore {
     /// Replaces the memtable with `nextMemtable` after the background checkpoint has succeeded.
     func completeBackgroundCheckpoint() {
         memtable = exchange(&nextMemtable, with: nil) ?? Memtable()
-        catalog.withLock {
-            $0.completeBackgroundCheckpoint()
-            $0.superblock?.journal = superblock.journal
-        }
+        catalog.withLock { $0.completeBackgroundCheckpoint() }
     }
 
     /// Discards `nextMemtable` after the background checkpoint has failed; the memtable still has every change.
