@@ -361,10 +361,10 @@ extension StoreView {
         self.init(source: source, superblock: superblock, readBytes: Self.readBytesMax, knowsTables: false)
     }
 
+    /// Compares all but the journal's row; see ``StoreCatalog/superblock``.
     private static func agrees(_ published: Superblock, with source: RowSource) -> Bool {
         guard var stored = try? readSuperblock(source) else { return true }
-        // The writer notes a background checkpoint when it begins. The memtable has the transaction's number meanwhile.
-        if source.memtable.transaction != nil { stored.journal = published.journal }
+        stored.journal = published.journal
         return stored == published
     }
 }
