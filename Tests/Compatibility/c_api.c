@@ -83,14 +83,20 @@ HAS_TYPE(holdfast_restore, holdfast_error *(holdfast_plug *, const char *));
 HAS_TYPE(holdfast_copy_for_rollback, holdfast_error *(const char *, const char *, uint64_t));
 HAS_TYPE(holdfast_call, holdfast_error *(holdfast_plug *, const char *, char **));
 
-// ---- The options of 1.3.0
+// ---- The declarations of 1.5.0
+
+HAS_TYPE(holdfast_begin_write, holdfast_error *(holdfast_plug *, uint64_t *));
+HAS_TYPE(holdfast_end_write, void(holdfast_plug *));
+
+// ---- The options of 1.3.0, and "controller" of 1.5.0
 
 #define OPTIONS(...) "{\"path\":\"member\",\"cluster\":\"c\",\"name\":\"n\"," #__VA_ARGS__ "}"
 
-// The member is never connected to an engine, so it sends nothing to the sinks.
+// The member is never connected to an engine, so it sends nothing to the sinks or the controller.
 static const char *const valid_options[] = {
     OPTIONS("heartbeat":"us"),
     OPTIONS("sinks":{"eu":"http://127.0.0.1","ap":{"url":"http://127.0.0.1","headers":{"X-Token":"t"}}}),
+    OPTIONS("controller":{"url":"http://127.0.0.1","region":"us","headers":{"X-Token":"t"}}),
     OPTIONS("logLevel":"trace"),
     OPTIONS("logLevel":"debug"),
     OPTIONS("logLevel":"info"),
@@ -106,6 +112,7 @@ static const char *const options_with_missing_file[] = {
     OPTIONS("sinks":{"eu":{"url":"https://127.0.0.1","authority":"missing-file"}}),
     OPTIONS("sinks":{"eu":{"url":"https://127.0.0.1","certificate":"missing-file"}}),
     OPTIONS("sinks":{"eu":{"url":"https://127.0.0.1","key":"missing-file"}}),
+    OPTIONS("controller":{"url":"https://127.0.0.1","region":"us","headers-file":"missing-file"}),
 };
 
 // Exits unless opening fails with a message that contains `expected_error`, or succeeds if that is NULL.
