@@ -5,7 +5,7 @@ import ReplayStore
 import TestSupport
 import Testing
 
-@Suite("Memory use of subcommands", .serialized, .throttled) struct MemoryTests {
+@Suite("Memory use of subcommands", .serialized, .throttled, .needsPython) struct MemoryTests {
     private let region: RegionID = "eu"
 
     /// Runs the tool with a limit of `kibibytes` on its data segment.
@@ -139,11 +139,16 @@ import Testing
         #expect(try peakKibibytes(["dlq", "retry", made.path, "--region", "eu", "--all"]) - baseline < 40 << 10)
     }
 
-    /// The largest resident size of the tool, which the shell reads from `/proc` until the tool has ended.
+    /// The largest resident size of the tool.
+    ///
+    /// The kernel's figure includes the process from which the tool was forked, so a small one must start it.
     private func peakKibibytes(_ arguments: [String]) throws -> Int {
-        let script =
-            #""$@" > /dev/null & while now=$(grep VmHWM /proc/$!/status); do peak=$now; done; echo $peak; wait $!"#
-        let outcome = try Tool.run(["-c", script, "sh", Tool.path()] + arguments, program: "/bin/sh")
+        let script = """
+            import resource, subprocess, sys
+            subprocess.run(sys.argv[1:], stdout=subprocess.DEVNULL, check=True)
+            print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)
+            """
+        let outcome = try Tool.run([Tool.python, "-c", script, Tool.path()] + arguments, program: "/usr/bin/env")
         try #require(outcome.status == 0, "\(outcome.errorOutput)")
         return try #require(Int(outcome.output.filter(\.isNumber)))
     }
