@@ -132,12 +132,14 @@ private struct Commits {
         let options = hasJournal ? Deployment.options : Deployment.optionsWithoutJournal
         let deployment = try await Deployment(options: options, source: SystemTime())
         let path = deployment.path
-        let isDone = Flag()
+        let (isDone, hasWritten) = (Flag(), Flag())
         let writer = Task {
+            defer { hasWritten.set() }
             var random = SplitMix64(seed: 1)
             var next: UInt64 = 1
             while !isDone.isSet {
                 try await deployment.change(&next, &random)
+                if next > 50 { hasWritten.set() }
                 await Task.yield()
             }
             return next
@@ -146,7 +148,7 @@ private struct Commits {
         var (looks, overtaken) = (0, 0)
         var transactions: Set<UInt64> = []
         // With a journal, commits to the data file are rare.
-        while looks < (hasJournal ? 30 : 100) || !hasJournal && transactions.count < 50 {
+        while !hasWritten.isSet || looks < (hasJournal ? 30 : 100) || !hasJournal && transactions.count < 50 {
             let isSlow = !hasJournal && looks % 5 == 0
             let look = try await onThread { try LiveLook(path, isSlow: isSlow) }
             #expect(look.faults == [], "look \(looks)")
