@@ -34,10 +34,10 @@ import Testing
 
     @Test(
         "every table has a header, and as many cells in each row",
-        arguments: [
+        arguments: Rounds.allInCI([
             "queues", "stats", "lost", "history", "dlq list", "info", "doctor", "region status", "region plan",
             "region limits",
-        ]
+        ])
     )
     func tables(subcommand: String) throws {
         let store = try ToolStore()

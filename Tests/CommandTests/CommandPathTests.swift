@@ -39,7 +39,7 @@ import Testing
 
     @Test(
         "commands in messages about a damaged store can be typed as printed",
-        arguments: ["regions", "controller", "superblock"]
+        arguments: Rounds.allInCI(["regions", "controller", "superblock"])
     )
     func damaged(table: String) throws {
         let store = try ToolStore()

@@ -43,10 +43,10 @@ import Testing
 
     @Test(
         "every change of a store's contents changes its digest",
-        arguments: [
+        arguments: Rounds.allInCI([
             ["append", "--region", "eu"], ["ack", "--region", "eu", "--through", "3"], ["drain", "--region", "eu"],
             ["region", "pause", "eu"], ["region", "fail", "us"], ["region", "limits", "eu", "--entries", "50"],
-        ]
+        ])
     )
     func changes(subcommand: [String]) throws {
         let store = try ToolStore()

@@ -32,10 +32,10 @@ import Testing
 
     @Test(
         "each drained write is queued or saved, whatever makes the append behind a filter fail",
-        arguments: [
+        arguments: Rounds.allInCI([
             "--region ap --batch 100", "--region mars", "--region ap --if-epoch 9", "--region ap --no-such-option",
             "--region ap --batch 1 --batch 2",
-        ]
+        ])
     )
     func refused(options: String) async throws {
         try store.run("append", "--region", "eu", input: ToolStore.lines(1...1000))

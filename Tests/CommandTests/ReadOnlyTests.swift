@@ -42,7 +42,7 @@ import Testing
 
     @Test(
         "every read subcommand works on a store in a read-only directory, and changes nothing in it",
-        arguments: [true, false]
+        arguments: Rounds.allInCI([true, false])
     )
     func readSubcommands(hasLock: Bool) throws {
         let store = try Self.filled()

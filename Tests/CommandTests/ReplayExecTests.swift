@@ -40,7 +40,10 @@ import Testing
         #expect(try receiver.store.run("check", "--level", "full").status == 0)
     }
 
-    @Test("a replay that is killed at any moment loses no entry", arguments: 1...2 as ClosedRange<UInt64>)
+    @Test(
+        "a replay that is killed at any moment loses no entry",
+        arguments: Rounds.allInCI(1...2 as ClosedRange<UInt64>)
+    )
     func killed(seed: UInt64) throws {
         let receiver = try CommandReceiver(1...2000)
         try receiver.store.run("region replay", "eu", "--batch-entries", "20")

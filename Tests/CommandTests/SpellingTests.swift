@@ -28,13 +28,13 @@ import Testing
 
     @Test(
         "the old spelling does the same as the new one",
-        arguments: [
+        arguments: Rounds.allInCI([
             ("region status S eu", "region status S --region eu"),
             ("region replay S eu", "region replay --region eu S"),
             ("region resume S eu", "region resume S --region eu"),
             ("region follow S --count 1", "region follow S --limit 1"),
             ("drain S --region eu --max 2", "drain S --region eu --limit 2"),
-        ]
+        ])
     )
     func aliases(old: String, new: String) throws {
         let outputs = try [old, new].map { command in

@@ -35,10 +35,10 @@ import Testing
 
     @Test(
         "a filter selects the same writes in every subcommand",
-        arguments: [
+        arguments: Rounds.allInCI([
             ("--key user:7", 2), ("--key-prefix user:", 3), ("--origin ap", 1), ("--kind put --from 2", 2),
             ("--position 1 --position 4", 2), ("--since 1d --to 3", 3),
-        ]
+        ])
     )
     func filters(words: String, count: Int) throws {
         let store = try ToolStore()

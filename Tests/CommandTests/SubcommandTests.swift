@@ -88,14 +88,14 @@ import Testing
 
     @Test(
         "append names a malformed line, and queues nothing of its batch",
-        arguments: [
+        arguments: Rounds.allInCI([
             #"{"origin":"us","incarnation":0,"sequence":2,"key":"k"}"#,
             #"{"origin":"us","incarnation":0,"sequence":-2,"key":"k","value":"v"}"#,
             #"{"origin":"us","incarnation":0,"sequence":2,"key":"k","value":"v","colour":"red"}"#,
             #"{"origin":"us","incarnation":0,"sequence":2,"\u0000key":"k","value":"v"}"#,
             #"{"origin":"u s","incarnation":0,"sequence":2,"key":"k","value":"v"}"#,
             #"["origin"]"#, "not json", #"{"origin":"us""#,
-        ]
+        ])
     )
     func malformed(line: String) throws {
         let store = try ToolStore()

@@ -56,7 +56,9 @@ import Testing
         #expect(try holder.close())
     }
 
-    @Test("a signal ends a waiting subcommand at once", arguments: [SIGINT, SIGTERM]) func signal(number: CInt) throws {
+    @Test("a signal ends a waiting subcommand at once", arguments: Rounds.allInCI([SIGINT, SIGTERM])) func signal(
+        number: CInt
+    ) throws {
         let store = try ToolStore()
         let holder = try Service(holding: store.path)
         let waiting = Tool.process(["ack", store.path, "--region", "eu", "--through", "1", "--wait", "1h"])

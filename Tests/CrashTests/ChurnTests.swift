@@ -72,7 +72,10 @@ import Testing
         }
     }
 
-    @Test("a data file keeps its size while processes that read it are killed at random", arguments: [false, true])
+    @Test(
+        "a data file keeps its size while processes that read it are killed at random",
+        arguments: Rounds.allInCI([false, true])
+    )
     func keepsItsSize(hasJournal: Bool) async throws {
         let seed: UInt64 = 20_261_123
         let directory = try TemporaryDirectory(in: MountedDisk.fastDirectory)

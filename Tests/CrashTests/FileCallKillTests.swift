@@ -65,7 +65,10 @@ import Testing
         #expect(killed > Self.kills * 3 / 4)
     }
 
-    @Test("a store whose creation was killed at any file call can be created again", arguments: [false, true])
+    @Test(
+        "a store whose creation was killed at any file call can be created again",
+        arguments: Rounds.allInCI([false, true])
+    )
     func making(isTorn: Bool) throws {
         let tools = try TemporaryDirectory()
         let library = try Tool.library("killer", in: tools.path)

@@ -86,7 +86,10 @@ import Testing
         try Tool.run(subcommand[0].split(separator: " ").map(String.init) + [path] + subcommand.dropFirst())
     }
 
-    @Test("missing rows are reported when a store is opened and when it is listed", arguments: Loss.allCases)
+    @Test(
+        "missing rows are reported when a store is opened and when it is listed",
+        arguments: Rounds.allInCI(Loss.allCases)
+    )
     func told(loss: Loss) async throws {
         let directory = try TemporaryDirectory()
         let path = try store(directory)

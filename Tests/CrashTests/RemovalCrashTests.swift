@@ -25,7 +25,7 @@ import Testing
     {
         let directory = try TemporaryDirectory()
         let library = try Tool.library("killer", in: directory.path)
-        for call in stride(from: 1, to: 1000, by: Rounds.count(3, thorough: 1)) {
+        for call in stride(from: 1, to: 1000, by: Rounds.count(Rounds.count(5, inCI: 3), thorough: 1)) {
             let root = directory.appending("\(call)")
             try copyStore(template, to: root)
             let environment = ["LD_PRELOAD": library, "KILL_AT": "\(call)", "KILL_TORN": "1"]
@@ -40,7 +40,8 @@ import Testing
 
     private static let kept = (1...600 as ClosedRange<UInt64>).filter { !"\($0)".hasPrefix("3") }
 
-    @Test("a killed removal has happened completely or not at all", arguments: ["drop", "park"]) func killed(
+    @Test("a killed removal has happened completely or not at all", arguments: Rounds.allInCI(["drop", "park"]))
+    func killed(
         subcommand: String
     ) throws {
         let directory = try TemporaryDirectory()

@@ -9,7 +9,7 @@ import Testing
 
     @Test(
         "with a flipped bit in LMDB's structures, each read, opening and change is right or reports the damage",
-        arguments: [(kind: "short", standard: 10), (kind: "long", standard: 2)]
+        arguments: Rounds.allInCI([(kind: "short", standard: 10), (kind: "long", standard: 2)])
     )
     func flips(kind: String, standard: Int) throws {
         let directory = try TemporaryDirectory()

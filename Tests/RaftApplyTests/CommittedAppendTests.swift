@@ -261,7 +261,10 @@ import Testing
         #expect(try await cluster.end())
     }
 
-    @Test("the digests find a member that has missed a call, without any other client", arguments: [0, 1])
+    @Test(
+        "the digests find a member that has missed a call, without any other client",
+        arguments: Rounds.allInCI([0, 1])
+    )
     func missedCall(member: Int) async throws {
         let cluster = try await RollbackCluster()
         try cluster.withNextIndex { index in

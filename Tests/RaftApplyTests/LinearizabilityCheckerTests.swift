@@ -41,7 +41,10 @@ import Testing
         }
     }
 
-    @Test("a long history needs few steps, and one with an error near its end only a few more", arguments: [8, 16, 32])
+    @Test(
+        "a long history needs few steps, and one with an error near its end only a few more",
+        arguments: Rounds.allInCI([8, 16, 32])
+    )
     func long(clients: Int) throws {
         var simulation = Simulation(seed: 1)
         simulation.clients = clients

@@ -58,7 +58,7 @@ import Testing
 
     @Test(
         "one clock does not move the log's time",
-        arguments: ["log --fault leapingClock", "plug --fault racingClock"]
+        arguments: Rounds.allInCI(["log --fault leapingClock", "plug --fault racingClock"])
     )
     func clock(situation: String) async throws { try await simulate(on: situation + " --limits true --victim leader") }
 
@@ -109,7 +109,9 @@ import Testing
 
     @Test(
         "no identity stands for two writes after the log has lost its tail, or beside a cluster of the same name",
-        arguments: ["plug --fault lostQuorum --twin false", "plugWithBoth --fault restoredVolumes --twin true"]
+        arguments: Rounds.allInCI([
+            "plug --fault lostQuorum --twin false", "plugWithBoth --fault restoredVolumes --twin true",
+        ])
     )
     func identities(situation: String) async throws {
         try await simulate("--members 3 --rounds 2 --setup \(situation)")
@@ -123,7 +125,7 @@ import Testing
         try await simulate(on: "plugWithBoth --limits true --fault kill --fault wipe", rounds: 2)
     }
 
-    @Test("lost and repeated messages change no write", arguments: ["queues", "database"])
+    @Test("lost and repeated messages change no write", arguments: Rounds.allInCI(["queues", "database"]))
     func unreliableNetwork(workload: String) async throws {
         try await simulate("--setup local --workload \(workload) --overlap 1 --rounds 4 --fault unreliableNetwork")
     }

@@ -33,9 +33,9 @@ public enum Rounds {
     /// A seed that varies with the seed of the run, for a test that must pass with any seed.
     public static func seed(_ base: UInt64) -> UInt64 { base + UInt64(runSeed) }
 
-    /// `inCI` consecutive seeds below `thorough`, and half as many outside CI; all of them in a thorough run.
+    /// `inCI` consecutive seeds below `thorough`, and a quarter as many outside CI; all of them in a thorough run.
     public static func seeds(_ inCI: Int, thorough: Int) -> [UInt64] {
-        (0..<count(isCI ? inCI : (inCI + 1) / 2, thorough: thorough)).map { UInt64((runSeed * inCI + $0) % thorough) }
+        (0..<count(isCI ? inCI : (inCI + 3) / 4, thorough: thorough)).map { UInt64((runSeed * inCI + $0) % thorough) }
     }
 
     /// Every `step`th element in CI, and half as many elsewhere; all elements in a thorough run.
@@ -45,9 +45,9 @@ public enum Rounds {
         every(isCI ? step : 2 * step, of: Array(all), offset: offset)
     }
 
-    /// All cases of a slow table in CI and in a thorough run; a third of them elsewhere.
+    /// All cases of a slow table in CI and in a thorough run; a quarter of them elsewhere.
     public static func allInCI<Element>(_ all: some Sequence<Element>) -> [Element] {
-        every(isCI ? 1 : 3, of: Array(all), offset: 0)
+        every(isCI ? 1 : 4, of: Array(all), offset: 0)
     }
 
     private static func every<Element>(_ step: Int, of all: [Element], offset: Int) -> [Element] {

@@ -42,7 +42,7 @@ import Testing
 
     @Test(
         "a rewritten store has every row of the old one, also those of a replicated log",
-        arguments: ["replicated", "queues", "left", "failover", "history"],
+        arguments: Rounds.allInCI(["replicated", "queues", "left", "failover", "history"]),
         Way.allCases
     )
     func carried(name: String, way: Way) throws {

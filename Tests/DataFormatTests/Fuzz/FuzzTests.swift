@@ -18,7 +18,8 @@ private enum Plan {
         FormatTargets.all + TextTargets.all + StoreTargets.all + LedgerTargets.all + LogTargets.all + WALTargets.all
     /// The number of new inputs; decoders that create files are slower, and get fewer.
     static func inputs(_ name: String) -> Int {
-        ["scenario", "load", "pages", "store", "recover", "ledger"].contains(name) ? 40 : 1000
+        let createsFiles = ["scenario", "load", "pages", "store", "recover", "ledger"].contains(name)
+        return createsFiles ? Rounds.count(10, inCI: 40) : Rounds.count(250, inCI: 1000)
     }
 }
 

@@ -96,7 +96,10 @@ import Testing
         await controller.close()
     }
 
-    @Test("while appends find no space, new limits drop the oldest entries at once", arguments: [false, true])
+    @Test(
+        "while appends find no space, new limits drop the oldest entries at once",
+        arguments: Rounds.allInCI([false, true])
+    )
     func makesRoom(isTotal: Bool) async throws {
         let deployment = try await Deployment(options: .testing(compressionLevel: 0, mapSizeBytes: 16 << 20))
         let controller = deployment.controller

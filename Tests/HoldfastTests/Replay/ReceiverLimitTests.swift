@@ -60,7 +60,7 @@ import Testing
             .with { $0.loweredAt = 60 },
     ]
 
-    @Test("a backlog uses most of the allowance of every kind of limiter", arguments: table)
+    @Test("a backlog uses most of the allowance of every kind of limiter", arguments: Rounds.allInCI(table))
     func share(row: Row) {
         for (refusal, mean) in zip(Refusal.allCases, row.means) {
             var shares: [Double] = []

@@ -108,7 +108,7 @@ import Testing
 
     @Test(
         "at the end it refuses writes, empties the outbox, gives up a send, and closes the store",
-        arguments: [false, true]
+        arguments: Rounds.allInCI([false, true])
     )
     func ending(isInGroup: Bool) async throws {
         let isSending = Lock(false)

@@ -17,7 +17,10 @@ import Testing
         }
     }
 
-    @Test("the health warns before they use up LMDB's handles, and a restart frees them", arguments: [false, true])
+    @Test(
+        "the health warns before they use up LMDB's handles, and a restart frees them",
+        arguments: Rounds.allInCI([false, true])
+    )
     func restart(isKilled: Bool) async throws {
         let deployment = try await Deployment(["us", "eu"])
         var controller = deployment.controller

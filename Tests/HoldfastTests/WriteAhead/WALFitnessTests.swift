@@ -35,7 +35,7 @@ import Testing
         }
     }
 
-    @Test("a table that only one region cannot read is reported", arguments: [0, 1])
+    @Test("a table that only one region cannot read is reported", arguments: Rounds.allInCI([0, 1]))
     func unreadable(index: Int) async throws {
         try await WALDeployment.run { d in
             func fail(_ regions: [WALRegion], with message: String?) {

@@ -60,7 +60,7 @@ import Testing
         }
     }
 
-    @Test("a foreign database neither wins a reset nor is changed by it", arguments: [false, true])
+    @Test("a foreign database neither wins a reset nor is changed by it", arguments: Rounds.allInCI([false, true]))
     func foreign(isStoreNew: Bool) async throws {
         try await WALDeployment.run { d in
             try d.eu.sql.run("UPDATE holdfast_position SET deployment = 7, log = 8, log_index = 1000")
