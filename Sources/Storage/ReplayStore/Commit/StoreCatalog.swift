@@ -23,7 +23,7 @@ package struct StoreCatalog: Sendable {
     package var store: StoreID
     /// The fencing epoch.
     var epoch: UInt64 = 0
-    /// The writer's superblock, which saves each read from decoding it; nil until the store has been opened.
+    /// The writer's superblock, which saves each read from decoding it; nil if the rows may differ from it.
     ///
     /// Its `journal` can belong to another checkpoint than the rows, because the writer sets it when a background
     /// checkpoint begins. A reader of an open store uses it only as a lower bound of the last transaction.
@@ -89,6 +89,8 @@ package struct StoreCatalog: Sendable {
     mutating func completeBackgroundCheckpoint() {
         (memtable, nextMemtable) = (currentMemtables.nextMemtable ?? Memtable(), nil)
         checkpoint += 1
+        // The checkpoint has changed the journal's row, so readers decode the superblock until the next commit.
+        superblock = nil
     }
 
     /// Records that the background checkpoint has failed.
