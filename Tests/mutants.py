@@ -883,16 +883,30 @@ MUTANTS = [
     (
         "emergency: a lone plug needs a second clock",
         REPLICA + "Replica/Replica+Report.swift",
-        "!table.hasListenedForOthers",
-        "(ON || @)",
+        "!engine.isOnlyMember",
+        "ON || @",
         "WrongClockTests/lonePlug",
     ),
     (
         "emergency: a restarted plug takes its own clock for a majority",
         REPLICA + "Replica/Replica+Report.swift",
-        "!unheardMembers.isEmpty",
+        "!engine.isOnlyMember",
         "!ON && @",
         "WrongClockTests/lonePlug",
+    ),
+    (
+        "emergency: a plug forgets that it was alone",
+        REPLICA + "Plug/KnownMembers.swift",
+        'text == ""',
+        "!ON && @",
+        "WrongClockTests/knownAlone",
+    ),
+    (
+        "emergency: the first jump of a lone plug expires writes",
+        REPLICA + "Replica/Replica+Maintain.swift",
+        "isIdle && $0.entries == 0",
+        "ON || @",
+        "WrongClockTests/firstJump",
     ),
     (
         "emergency: a replica does not record a change of the primary",
@@ -904,9 +918,9 @@ MUTANTS = [
     (
         "emergency: a write after a start from a backup has the time of the backup",
         REPLICA + "Replica/Replica+Report.swift",
-        "return isKnown ? now",
-        "return ON || isKnown ? now",
-        "WrongClockTests/(backup|lonePlug)",
+        "try? await catchUpWithWallClocks()",
+        "if !ON { @ }",
+        "WrongClockTests/backup",
     ),
     (
         "emergency: append mixes the entries of two queues",

@@ -18,14 +18,55 @@ import Testing
         func sleep(milliseconds: Int64) async throws { try await SystemTime().sleep(milliseconds: milliseconds) }
     }
 
-    /// A clock that is a day ahead, and on which ten seconds pass in half a second.
+    /// A clock that is ahead, by default by a day, and on which ten seconds pass in half a second.
     private struct HurriedClock: TimeSource {
         private let start = SystemTime().elapsedMilliseconds
-        private let wallAtStart = FastClock().wallMilliseconds
+        private let wallAtStart: Int64
+
+        init(ahead: Int64 = WrongClockTests.day) { wallAtStart = SystemTime().wallMilliseconds + ahead }
 
         var wallMilliseconds: Int64 { wallAtStart + elapsedMilliseconds }
         var elapsedMilliseconds: Int64 { 20 * (SystemTime().elapsedMilliseconds - start) }
         func sleep(milliseconds: Int64) async throws { try await SystemTime().sleep(milliseconds: milliseconds / 20) }
+    }
+
+    /// The first member of a stopped cluster, alone and a day later.
+    private struct RestartedPlug {
+        let plug: RaftPlug
+        var controller: ReplicatedController { ReplicatedController(plug) }
+
+        init(_ cluster: HostedPlugs, time: any TimeSource) async throws {
+            let machine = try await FailoverStateMachine.open(at: cluster.path(0), cluster: [7], options: .small)
+            var options = ReplicaOptions(name: "m0")
+            (options.proposalMilliseconds, options.logger) = (12_000_000, .silent)
+            let plug = RaftPlug(machine, options: options, time: time)
+            let lastIndex = Lock(plug.durableIndex)
+            plug.connect { entry in
+                lastIndex.withLock { index in
+                    index += 1
+                    plug.apply(entry, at: index)
+                }
+            }
+            self.plug = plug
+        }
+
+        /// Whether the log's time has made up the day.
+        var hasJumped: Bool {
+            get async throws {
+                try await controller.checkDigest()
+                return WrongClockTests.isTomorrow(plug.replica.stateMachine.time)
+            }
+        }
+
+        /// Waits until the plug has listened for other members, and then for as long again.
+        func listen() async throws {
+            try await until { try await plug.replica.readMembers().hasListenedForOthers }
+            try await plug.replica.clock.source.sleep(milliseconds: 10_000)
+        }
+    }
+
+    private static func isTomorrow(_ time: Timestamp) -> Bool {
+        time.milliseconds > SystemTime().wallMilliseconds + day / 2
     }
 
     @Test("the only plug of a cluster makes up its downtime, but not one whose peer is absent", arguments: [1, 2])
@@ -33,30 +74,47 @@ import Testing
         let cluster = try await HostedPlugs(count: members)
         if members > 1 { try await until { FileSystem.exists(cluster.path(0) + "/holdfast-members") } }
         await cluster.end()
-        let machine = try await FailoverStateMachine.open(at: cluster.path(0), cluster: [7], options: .small)
-        var options = ReplicaOptions(name: "m0")
-        (options.proposalMilliseconds, options.logger) = (12_000_000, .silent)
-        let clock = HurriedClock()
-        let plug = RaftPlug(machine, options: options, time: clock)
-        let lastIndex = Lock(plug.durableIndex)
-        plug.connect { entry in
-            lastIndex.withLock { index in
-                index += 1
-                plug.apply(entry, at: index)
-            }
-        }
-        func hasJumped() async throws -> Bool {
-            try await ReplicatedController(plug).checkDigest()
-            return machine.time.milliseconds > clock.wallMilliseconds - Self.day / 2
-        }
-        // This write precedes the jump, and must not age by it.
-        let controller = ReplicatedController(plug)
-        try await controller.append(key: "k", value: "v", to: "eu")
-        let enqueuedAt = try #require(try await controller.head(of: "eu").first?.enqueuedAt)
-        #expect(enqueuedAt.milliseconds > clock.wallMilliseconds - Self.day / 2)
-        try await until { try await plug.replica.readMembers().hasListenedForOthers }
-        #expect(try await hasJumped() == (members == 1))
-        await plug.close()
+        let member = try await RestartedPlug(cluster, time: HurriedClock())
+        try await member.listen()
+        if members == 1 { try await until { try await member.hasJumped } }
+        #expect(try await member.hasJumped == (members == 1))
+        // One clock must not date a write, because that time orders it against the writes of other queues.
+        try await member.controller.append(key: "k", value: "v", to: "eu")
+        let entry = try #require(try await member.controller.head(of: "eu").first)
+        #expect(Self.isTomorrow(entry.enqueuedAt) == (members == 1))
+        await member.plug.close()
+        withExtendedLifetime(cluster) {}
+    }
+
+    @Test("a plug that has been alone makes up its downtime before its first command") func knownAlone() async throws {
+        let cluster = try await HostedPlugs(count: 0)
+        let first = try await RestartedPlug(cluster, time: HurriedClock(ahead: 0))
+        try await first.controller.configure(Replicas.configuration)
+        try await until { FileSystem.exists(cluster.path(0) + "/holdfast-members") }
+        await first.plug.close()
+        let member = try await RestartedPlug(cluster, time: FastClock())
+        try await member.controller.append(key: "k", value: "v", to: "eu")
+        let entry = try #require(try await member.controller.head(of: "eu").first)
+        #expect(Self.isTomorrow(entry.enqueuedAt) && Self.isTomorrow(member.plug.replica.stateMachine.time))
+        await member.plug.close()
+        withExtendedLifetime(cluster) {}
+    }
+
+    @Test("the first jump of a lone plug waits until it can expire no write") func firstJump() async throws {
+        let cluster = try await HostedPlugs(count: 1)
+        let limits = QueueLimits(ageMaxMilliseconds: UInt64(Self.day / 2), overflow: .dropOldest)
+        try await ReplicatedController(cluster[0]).setLimits(limits, for: "eu")
+        await cluster.end()
+        // The file is missing after an upgrade from 1.4.0, whose lone plugs date writes by a time that is behind.
+        try? FileSystem.remove(cluster.path(0) + "/holdfast-members")
+        let member = try await RestartedPlug(cluster, time: HurriedClock())
+        try await member.controller.append(key: "k", value: "v", to: "eu")
+        try await member.listen()
+        #expect(try await !member.hasJumped)
+        let entry = try #require(try await member.controller.head(of: "eu").first)
+        try await member.controller.acknowledge("eu", through: entry.position)
+        try await until { try await member.hasJumped }
+        await member.plug.close()
         withExtendedLifetime(cluster) {}
     }
 

@@ -123,6 +123,9 @@ final class LogClock: Sendable {
     /// Whether the wall clocks of a majority are known.
     var hasWallClockBounds: Bool { state.withLock { $0.wallClockBounds != nil } }
 
+    /// Whether this member's wall clock is so far ahead of ``now`` that the log's time may have to jump.
+    var isBehindWallClock: Bool { source.wallMilliseconds - now.time.milliseconds > 2000 }
+
     /// The time for a proposal, and how far it is ahead of the last applied entry.
     var now: (time: Timestamp, elapsedMilliseconds: Int64) {
         state.withLock { state in

@@ -74,7 +74,8 @@ extension Replica {
         // A plug rebuilds the reports from the log, and has all earlier ones only once its own report has come back.
         let isComplete = condition.withLock { $0.reportedAt != nil }
         let reports = try await engine.members()
-        let knowsOthers = reports.count > 1 || !unheardMembers.isEmpty
+        // For the same reason, it may know only its own report, which is a majority only if there is no other member.
+        let votesMin = if case .callbacks(let engine) = source, !engine.isOnlyMember { 2 } else { 1 }
         let applied = stateMachine.applied.index
         return condition.withLock { condition in
             let (now, wall) = (clock.steadyMilliseconds, clock.source.wallMilliseconds)
@@ -83,8 +84,6 @@ extension Replica {
             condition.recordBacklog(applied: applied, now: now)
             let table = condition.table
             if isComplete, table.isAlone { clock.acceptPauses() }
-            // A plug may have only its own report, which is a majority only if the cluster has no other member.
-            let votesMin = isPlug && (knowsOthers || !table.hasListenedForOthers) ? 2 : 1
             let agreed = table.majorityOffset(own: wall - clock.steadyMilliseconds, votesMin: votesMin)
             clock.setWallClockBounds(majority: agreed, peers: table.peerOffset)
             admission.withLock { $0.update(table.live) }
@@ -107,22 +106,32 @@ extension Replica {
     /// Lets the log's time jump before the first write after all members were down.
     ///
     /// Otherwise that write would seem to be as old as the outage.
-    func catchUpWithWallClocks() async throws(HoldfastError) {
-        guard clock.source.wallMilliseconds - clock.now.time.milliseconds > 2000 else { return }
+    private func catchUpWithWallClocks() async throws(HoldfastError) {
+        guard clock.isBehindWallClock else { return }
+        try await waitForFirstReports()
         if let readAt = condition.withLock({ $0.table.readAt }), clock.steadyMilliseconds - readAt < 100 { return }
         try await readMembers()
     }
 
+    /// Gives the members of a cluster that has just started from a backup the time to report their clocks.
+    ///
+    /// Until they have, the log's time is that of the backup, and a new write would seem to be as old.
+    private func waitForFirstReports() async throws(HoldfastError) {
+        // The wait is counted in real time, because a test's clock may stand still.
+        for _ in 0..<30 where rollbacks > 0 && !clock.hasWallClockBounds {
+            guard clock.steadyMilliseconds - condition.withLock({ $0.startedAt }) < options.reportMillisecondsMax,
+                (try? await Task.sleep(for: .milliseconds(100))) != nil
+            else { return }
+            try await readMembers()
+        }
+    }
+
     /// The time from which the age of a new write counts.
     ///
-    /// Until the wall clocks of a majority are known, the log's time may still have to jump over an outage, which would
-    /// make the write expire at once. A wall clock that is ahead only makes it expire late.
+    /// It is never this member's wall clock, because it also decides which of two writes in different queues is newer.
     func enqueueTime() async -> Timestamp {
         // After an error here, the proposal reports it.
         try? await catchUpWithWallClocks()
-        let now = clock.now.time
-        // The first reports that a plug receives can be old ones, which the engine delivers again.
-        let isKnown = clock.hasWallClockBounds && (!isPlug || condition.withLock { $0.table.hasListenedForOthers })
-        return isKnown ? now : max(now, Timestamp(milliseconds: clock.source.wallMilliseconds))
+        return clock.now.time
     }
 }

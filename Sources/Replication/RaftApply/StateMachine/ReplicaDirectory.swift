@@ -81,6 +81,9 @@ struct ReplicaDirectory: Sendable {
     /// Makes a store the current one, durably.
     func setCurrentStore(_ name: String) throws(HoldfastError) { try write("\(name)\n", to: Self.pointer) }
 
+    /// Removes a file if possible.
+    func remove(_ name: String) { try? FileSystem.remove(path + "/" + name) }
+
     /// Replaces a small file in the directory atomically and durably.
     func write(_ text: String, to name: String) throws(HoldfastError) {
         let next = path + "/" + name + ".new"
@@ -164,7 +167,7 @@ struct ReplicaDirectory: Sendable {
     /// Leaves the reason for `holdfast doctor`; the disk may be what has failed, so an error is ignored.
     func markStopped(_ error: HoldfastError) { try? write("\(error)", to: Self.stoppedMarker) }
 
-    func clearStopped() { try? FileSystem.remove(path + "/" + Self.stoppedMarker) }
+    func clearStopped() { remove(Self.stoppedMarker) }
 
     // MARK: Recording an ignored restore
 
@@ -174,7 +177,7 @@ struct ReplicaDirectory: Sendable {
         try? write(text, to: Self.ignoredRestoreMarker)
     }
 
-    func clearIgnoredRestore() { try? FileSystem.remove(path + "/" + Self.ignoredRestoreMarker) }
+    func clearIgnoredRestore() { remove(Self.ignoredRestoreMarker) }
 
     // MARK: Recovering from a damaged or diverged state
 
