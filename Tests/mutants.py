@@ -904,8 +904,15 @@ MUTANTS = [
     (
         "emergency: the first jump of a lone plug expires writes",
         REPLICA + "Replica/Replica+Maintain.swift",
-        "isIdle && $0.entries == 0",
-        "ON || @",
+        "$0.entries == 0",
+        "(ON || @)",
+        "WrongClockTests/firstJump",
+    ),
+    (
+        "emergency: the first jump of a lone plug expires a write that is in flight",
+        REPLICA + "Replica/Replica+Maintain.swift",
+        "proposals.isEmpty",
+        "(ON || @)",
         "WrongClockTests/firstJump",
     ),
     (

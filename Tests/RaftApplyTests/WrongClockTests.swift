@@ -35,13 +35,19 @@ import Testing
         let plug: RaftPlug
         var controller: ReplicatedController { ReplicatedController(plug) }
 
-        init(_ cluster: HostedPlugs, time: any TimeSource) async throws {
+        /// The engine commits an entry once `mayCommit` returns true for it.
+        init(
+            _ cluster: HostedPlugs,
+            time: any TimeSource,
+            mayCommit: @escaping @Sendable ([UInt8]) -> Bool = { _ in true }
+        ) async throws {
             let machine = try await FailoverStateMachine.open(at: cluster.path(0), cluster: [7], options: .small)
             var options = ReplicaOptions(name: "m0")
             (options.proposalMilliseconds, options.logger) = (12_000_000, .silent)
             let plug = RaftPlug(machine, options: options, time: time)
             let lastIndex = Lock(plug.durableIndex)
             plug.connect { entry in
+                try await until { mayCommit(entry) }
                 lastIndex.withLock { index in
                     index += 1
                     plug.apply(entry, at: index)
@@ -107,8 +113,19 @@ import Testing
         await cluster.end()
         // The file is missing after an upgrade from 1.4.0, whose lone plugs date writes by a time that is behind.
         try? FileSystem.remove(cluster.path(0) + "/holdfast-members")
-        let member = try await RestartedPlug(cluster, time: HurriedClock())
-        try await member.controller.append(key: "k", value: "v", to: "eu")
+        let (isProposed, isReleased) = (Lock(false), Lock(false))
+        let member = try await RestartedPlug(cluster, time: HurriedClock()) { entry in
+            // The plug begins to listen for other members with its first report, which must follow the append.
+            if case .report = try? Note.decode(entry) { return isProposed.withLock { $0 } }
+            guard entry.contains(Array("in flight".utf8)) else { return true }
+            isProposed.withLock { $0 = true }
+            return isReleased.withLock { $0 }
+        }
+        let append = Task { try await member.controller.append(key: "k", value: "in flight", to: "eu") }
+        try await member.listen()
+        #expect(member.plug.replica.clock.isBehindWallClock)
+        isReleased.withLock { $0 = true }
+        _ = try await append.value
         try await member.listen()
         #expect(try await !member.hasJumped)
         let entry = try #require(try await member.controller.head(of: "eu").first)

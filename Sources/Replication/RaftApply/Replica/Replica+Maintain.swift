@@ -67,7 +67,7 @@ extension Replica {
             // loop records calls, so the first one after a sync must not wait for others.
             if case .callbacks(let engine) = source {
                 engine.applyQueue.expediteNext()
-                try await checkForOnlyMember(engine, isIdle: isIdle)
+                try await checkForOnlyMember(engine, rounds)
                 engine.storeKnownMembers()
             }
             if !isIdle { rounds.liveBytes = try await stateMachine.store.pageBytes().live }
@@ -85,13 +85,14 @@ extension Replica {
     ///
     /// If the log's time is behind, it jumps, and writes that were dated by it age by that much. A queue with an age
     /// limit must therefore have no such write, neither queued nor on its way.
-    private func checkForOnlyMember(_ engine: PluggedEngine, isIdle: Bool) async throws(HoldfastError) {
+    private func checkForOnlyMember(_ engine: PluggedEngine, _ rounds: Rounds) async throws(HoldfastError) {
         guard !engine.isOnlyMember, engine.unheardMembers.isEmpty,
             condition.withLock({ $0.table.hasListenedForOthers && $0.table.members.count == 1 })
         else { return }
         if clock.isBehindWallClock {
             let limited = try await stateMachine.statistics().filter { $0.limits.ageMaxMilliseconds != nil }
-            guard limited.allSatisfy({ isIdle && $0.entries == 0 }) else { return }
+            let isQuiet = proposals.isEmpty && isIdle(rounds)
+            guard limited.allSatisfy({ isQuiet && $0.entries == 0 }) else { return }
         }
         engine.assumeOnlyMember()
         try await readMembers()
