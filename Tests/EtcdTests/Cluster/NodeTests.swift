@@ -207,7 +207,8 @@ struct NodeTests {
         let serving = Task { try await server.run() }
         defer { serving.cancel() }
         let cluster = try await NodeCluster(members: 1, ["--region", "eu=http://127.0.0.1:\(port)/writes"])
-        try await cluster.ask(0, "POST", "/configure", body: Self.deployment)
+        let deployment = #"{"local":"us","regions":["us","eu","ap"],"suspectAfterMs":3600000}"#
+        try await cluster.ask(0, "POST", "/configure", body: deployment)
         for batch in 0..<4 {
             try await cluster.ask(
                 batch % 3,
@@ -226,7 +227,9 @@ struct NodeTests {
         var firsts: [UInt64] = []
         for position in received.withLock({ $0 }) where !firsts.contains(position) { firsts.append(position) }
         #expect(firsts == Array(1...200))
-        #expect(cluster.nodes.contains { $0.log.contains("holdfast.regions=us") })
+        // The warning about missing URLs names the secondary, but not the primary.
+        #expect(cluster.nodes.contains { $0.log.contains("holdfast.regions=ap") })
+        #expect(!cluster.nodes.contains { $0.log.contains("holdfast.regions=ap, us") })
     }
 }
 #endif
