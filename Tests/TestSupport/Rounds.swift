@@ -33,7 +33,7 @@ public enum Rounds {
     /// A seed that varies with the seed of the run, for a test that must pass with any seed.
     public static func seed(_ base: UInt64) -> UInt64 { base + UInt64(runSeed) }
 
-    /// `inCI` consecutive seeds below `thorough`, and a quarter as many outside CI; all of them in a thorough run.
+    /// Seeds from `0..<thorough`: all of them in a thorough run, `inCI` in CI, and a quarter of `inCI` elsewhere.
     public static func seeds(_ inCI: Int, thorough: Int) -> [UInt64] {
         (0..<count(isCI ? inCI : (inCI + 3) / 4, thorough: thorough)).map { UInt64((runSeed * inCI + $0) % thorough) }
     }

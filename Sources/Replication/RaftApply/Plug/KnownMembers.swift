@@ -10,7 +10,7 @@ struct KnownMembers: Sendable {
 
     /// The members in the file that have not reported since this process started.
     private(set) var unheard: Set<String>
-    /// Whether this plug has established that it is its cluster's only member; the file is then empty.
+    /// Whether this plug has established that it is its cluster's only member, which an empty file records.
     var isOnlyMember: Bool
     /// When the unheard members are considered removed, on the steady clock.
     private let expiry: Int64

@@ -84,7 +84,7 @@ extension Replica {
     /// Lets a plug that has no other member trust its own clock, now and immediately after each restart.
     ///
     /// If the log's time is behind, it jumps, and writes that were dated by it age by that much. A queue with an age
-    /// limit must therefore have no such write, neither queued nor on its way.
+    /// limit must therefore have no such write, neither queued nor in flight.
     private func checkForOnlyMember(_ engine: PluggedEngine, _ rounds: Rounds) async throws(HoldfastError) {
         guard !engine.isOnlyMember, engine.unheardMembers.isEmpty,
             condition.withLock({ $0.table.hasListenedForOthers && $0.table.members.count == 1 })

@@ -74,7 +74,7 @@ extension Replica {
         // A plug rebuilds the reports from the log, and has all earlier ones only once its own report has come back.
         let isComplete = condition.withLock { $0.reportedAt != nil }
         let reports = try await engine.members()
-        // For the same reason, it may know only its own report, which is a majority only if there is no other member.
+        // A plug may not have the others' reports yet, so it needs a second clock unless it is the only member.
         let votesMin = if case .callbacks(let engine) = source, !engine.isOnlyMember { 2 } else { 1 }
         let applied = stateMachine.applied.index
         return condition.withLock { condition in
@@ -128,7 +128,7 @@ extension Replica {
 
     /// The time from which the age of a new write counts.
     ///
-    /// It is never this member's wall clock, because it also decides which of two writes in different queues is newer.
+    /// This timestamp also orders writes across queues, so it comes from the log's clock and not from the wall clock.
     func enqueueTime() async -> Timestamp {
         // After an error here, the proposal reports it.
         try? await catchUpWithWallClocks()
