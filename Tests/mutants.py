@@ -728,8 +728,8 @@ MUTANTS = [
     ),
     (
         "simulation: a write is dated a minute before its append",
-        REPLICA + "ReplicatedController.swift",
-        "let now = await replica.enqueueTime()",
+        REPLICA + "Replica/Replica+Report.swift",
+        "append(clock.now.time",
         "@.advanced(by: ON ? -60_000 : 0)",
         "SimulationTests/expiry",
     ),
@@ -911,7 +911,7 @@ MUTANTS = [
     (
         "emergency: the first jump of a lone plug expires a write that is in flight",
         REPLICA + "Replica/Replica+Maintain.swift",
-        "proposals.isEmpty",
+        "condition.datedCalls.begun == ended",
         "(ON || @)",
         "WrongClockTests/firstJump",
     ),

@@ -129,7 +129,12 @@ import Testing
         try await member.listen()
         #expect(try await !member.hasJumped)
         let entry = try #require(try await member.controller.head(of: "eu").first)
-        try await member.controller.acknowledge("eu", through: entry.position)
+        // A large append has its time long before it is proposed, because it is compressed in between.
+        try await member.plug.replica.withEnqueueTime { _ in
+            try await member.controller.acknowledge("eu", through: entry.position)
+            try await member.listen()
+            #expect(member.plug.replica.clock.isBehindWallClock)
+        }
         try await until { try await member.hasJumped }
         await member.plug.close()
         withExtendedLifetime(cluster) {}

@@ -30,10 +30,11 @@ extension ControlTarget {
     ) async throws(HoldfastError) -> FailoverOutcome {
         try AppendCall.check(writes, to: regions)
         await waitOutHandover(to: regions)
-        let time = await enqueueTime()
-        let frames =
-            writes.isEmpty ? [] : LogFrame.build(writes, enqueuedAt: time, level: store.options.compressionLevel)
-        return try await perform(command(frames), adding: regions.flatMap { _ in frames.map(\.bytes.count) })
+        return try await withEnqueueTime { (time) throws(HoldfastError) in
+            let frames =
+                writes.isEmpty ? [] : LogFrame.build(writes, enqueuedAt: time, level: store.options.compressionLevel)
+            return try await perform(command(frames), adding: regions.flatMap { _ in frames.map(\.bytes.count) })
+        }
     }
 
     /// Queues old writes by a command, which records as much of `requeue` as the command version allows.

@@ -44,9 +44,6 @@ final class ProposalTable: Sendable {
         bytesMax = options.windowBytesMax
     }
 
-    /// Whether no proposal is in flight.
-    var isEmpty: Bool { state.withLock { $0.entries == 0 } }
-
     /// Counts a proposal of `bytes` bytes as in flight; returns false if that would exceed the limit on count or size.
     func admit(bytes: Int) -> Bool {
         state.withLock { state in

@@ -16,6 +16,8 @@ struct ReplicaCondition: Sendable {
     var reportedAt: Int64?
     /// When this member was created, on the same clock.
     let startedAt: Int64
+    /// How many calls that put the log's time into a command have begun, and how many of them have ended.
+    var datedCalls = (begun: 0, ended: 0)
     /// The indices that other members have reached and this one has not, each with the time when it learned of that.
     ///
     /// Both the indices and the times increase.

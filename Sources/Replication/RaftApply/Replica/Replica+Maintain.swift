@@ -67,7 +67,7 @@ extension Replica {
             // loop records calls, so the first one after a sync must not wait for others.
             if case .callbacks(let engine) = source {
                 engine.applyQueue.expediteNext()
-                try await checkForOnlyMember(engine, rounds)
+                try await checkForOnlyMember(engine, isIdle: isIdle)
                 engine.storeKnownMembers()
             }
             if !isIdle { rounds.liveBytes = try await stateMachine.store.pageBytes().live }
@@ -85,17 +85,20 @@ extension Replica {
     ///
     /// If the log's time is behind, it jumps, and writes that were dated by it age by that much. A queue with an age
     /// limit must therefore have no such write, neither queued nor in flight.
-    private func checkForOnlyMember(_ engine: PluggedEngine, _ rounds: Rounds) async throws(HoldfastError) {
+    private func checkForOnlyMember(_ engine: PluggedEngine, isIdle: Bool) async throws(HoldfastError) {
         guard !engine.isOnlyMember, engine.unheardMembers.isEmpty,
             condition.withLock({ $0.table.hasListenedForOthers && $0.table.members.count == 1 })
         else { return }
-        if clock.isBehindWallClock {
-            let limited = try await stateMachine.statistics().filter { $0.limits.ageMaxMilliseconds != nil }
-            let isQuiet = proposals.isEmpty && isIdle(rounds)
+        let ended = condition.withLock { $0.datedCalls.ended }
+        let aging = clock.isBehindWallClock ? try await stateMachine.statistics() : []
+        let limited = aging.filter { $0.limits.ageMaxMilliseconds != nil }
+        condition.withLock { condition in
+            // The statistics include the calls that had ended, and a call that begins after this lock gets the new time.
+            let isQuiet = isIdle && condition.datedCalls.begun == ended
             guard limited.allSatisfy({ isQuiet && $0.entries == 0 }) else { return }
+            engine.assumeOnlyMember()
+            updateWallClockBounds(from: condition.table)
         }
-        engine.assumeOnlyMember()
-        try await readMembers()
     }
 
     /// Whether this is a plug that has synced recently, and has applied only the commands of an idle cluster since.

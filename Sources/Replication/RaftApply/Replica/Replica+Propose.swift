@@ -78,6 +78,8 @@ extension Replica {
             )
         }
         defer { proposals.release(bytes: payload.count) }
+        beginDatedCall()
+        defer { endDatedCall() }
         let started = clock.source.elapsedMilliseconds
         try await waitUntilCaughtUp(since: started)
         let parts = Self.parts(of: payload)

@@ -1,6 +1,6 @@
 internal import Holdfast
 internal import HoldfastPlatform
-internal import RegionFailover
+package import RegionFailover
 package import ReplayStore
 
 // The exchange of reports between the members. Nothing in it waits for the disk.
@@ -74,8 +74,6 @@ extension Replica {
         // A plug rebuilds the reports from the log, and has all earlier ones only once its own report has come back.
         let isComplete = condition.withLock { $0.reportedAt != nil }
         let reports = try await engine.members()
-        // A plug may not have the others' reports yet, so it needs a second clock unless it is the only member.
-        let votesMin = if case .callbacks(let engine) = source, !engine.isOnlyMember { 2 } else { 1 }
         let applied = stateMachine.applied.index
         return condition.withLock { condition in
             let (now, wall) = (clock.steadyMilliseconds, clock.source.wallMilliseconds)
@@ -84,11 +82,18 @@ extension Replica {
             condition.recordBacklog(applied: applied, now: now)
             let table = condition.table
             if isComplete, table.isAlone { clock.acceptPauses() }
-            let agreed = table.majorityOffset(own: wall - clock.steadyMilliseconds, votesMin: votesMin)
-            clock.setWallClockBounds(majority: agreed, peers: table.peerOffset)
+            updateWallClockBounds(from: table)
             admission.withLock { $0.update(table.live) }
             return table
         }
+    }
+
+    /// Tells the log's clock what the members' wall clocks agree on; the caller holds the lock of `condition`.
+    func updateWallClockBounds(from table: MemberTable) {
+        // A plug may not have the others' reports yet, so it needs a second clock unless it is the only member.
+        let votesMin = if case .callbacks(let engine) = source, !engine.isOnlyMember { 2 } else { 1 }
+        let own = clock.source.wallMilliseconds - clock.steadyMilliseconds
+        clock.setWallClockBounds(majority: table.majorityOffset(own: own, votesMin: votesMin), peers: table.peerOffset)
     }
 
     /// By how many milliseconds a member's wall clock is ahead of the other members'; nil if that is not known.
@@ -126,12 +131,20 @@ extension Replica {
         }
     }
 
-    /// The time from which the age of a new write counts.
+    /// Calls `append` with the time from which the age of its writes counts.
     ///
     /// This timestamp also orders writes across queues, so it comes from the log's clock and not from the wall clock.
-    func enqueueTime() async -> Timestamp {
+    package func withEnqueueTime<Value, Failure>(_ append: (Timestamp) async throws(Failure) -> Value)
+        async throws(Failure) -> Value
+    {
+        beginDatedCall()
+        defer { endDatedCall() }
         // After an error here, the proposal reports it.
         try? await catchUpWithWallClocks()
-        return clock.now.time
+        return try await append(clock.now.time)
     }
+
+    func beginDatedCall() { condition.withLock { $0.datedCalls.begun += 1 } }
+
+    func endDatedCall() { condition.withLock { $0.datedCalls.ended += 1 } }
 }
