@@ -17,6 +17,8 @@ struct ReplicaCondition: Sendable {
     /// When this member was created, on the same clock.
     let startedAt: Int64
     /// How many calls that put the log's time into a command have begun, and how many of them have ended.
+    ///
+    /// They share this lock with the bounds of the log's clock, so that no call begins during a lone plug's first jump.
     var datedCalls = (begun: 0, ended: 0)
     /// The indices that other members have reached and this one has not, each with the time when it learned of that.
     ///
