@@ -4,9 +4,6 @@
 import HoldfastPlatform
 
 /// Replaces the C library's `open` in this process, so that the node survives a shortage of file descriptors.
-///
-/// The pointer is unsafe because the signature is that of C. This function cannot be in `HoldfastPlatform`, where it
-/// would replace `open` in every program that uses the library.
 @c(open) public func replacementOfOpen(_ path: UnsafePointer<CChar>, _ flags: CInt, _ mode: UInt32) -> CInt {
     unsafe FileDescriptors.openForDispatch(path, flags, mode)
 }

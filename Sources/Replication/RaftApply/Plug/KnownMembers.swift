@@ -10,7 +10,7 @@ struct KnownMembers: Sendable {
 
     /// The members in the file that have not reported since this process started.
     private(set) var unheard: Set<String>
-    /// Whether this plug has established that it is its cluster's only member, which an empty file records.
+    /// Whether this plug is known to be its cluster's only member; this is persisted as an empty members file.
     var isOnlyMember: Bool
     /// When the unheard members are considered removed, on the steady clock.
     private let expiry: Int64

@@ -16,9 +16,9 @@ struct ReplicaCondition: Sendable {
     var reportedAt: Int64?
     /// When this member was created, on the same clock.
     let startedAt: Int64
-    /// How many calls that put the log's time into a command have begun, and how many of them have ended.
+    /// Counts the appends and proposals that take a timestamp from the log's clock; the difference is those in flight.
     ///
-    /// They share this lock with the bounds of the log's clock, so that no call begins during a lone plug's first jump.
+    /// A single-member plug advances its clock under this lock, so none can begin between its check and the jump.
     var datedCalls = (begun: 0, ended: 0)
     /// The indices that other members have reached and this one has not, each with the time when it learned of that.
     ///

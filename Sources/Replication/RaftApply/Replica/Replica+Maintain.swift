@@ -93,7 +93,7 @@ extension Replica {
         let aging = clock.isBehindWallClock ? try await stateMachine.statistics() : []
         let limited = aging.filter { $0.limits.ageMaxMilliseconds != nil }
         condition.withLock { condition in
-            // The statistics include each call that had its outcome. A call that begins after this gets the new time.
+            // Equal counts mean that no call was in flight while the statistics were read, and none has begun since.
             let isQuiet = isIdle && condition.datedCalls.begun == ended
             guard limited.allSatisfy({ isQuiet && $0.entries == 0 }) else { return }
             engine.assumeOnlyMember()

@@ -88,7 +88,9 @@ extension Replica {
         }
     }
 
-    /// Tells the log's clock what the members' wall clocks agree on; the caller holds the lock of `condition`.
+    /// Bounds the log's clock by the wall clocks of a majority of members.
+    ///
+    /// The caller must hold the lock of `condition`.
     func updateWallClockBounds(from table: MemberTable) {
         // A plug may not have the others' reports yet, so it needs a second clock unless it is the only member.
         let votesMin = if case .callbacks(let engine) = source, !engine.isOnlyMember { 2 } else { 1 }
