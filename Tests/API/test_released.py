@@ -124,6 +124,7 @@ POST /limits?region=eu {"x":1} | GET /batches?region=eu&key=k41 | GET /batches?r
 POST /remove?region=eu | POST /remove?region=eu&position=11&reason=x | POST /remove?region=eu&position=12&park=true
 GET /dlq?region=eu | POST /pause?region=eu&forMs=1&untilMs=1 | POST /control look | POST /control batch {}
 POST /configure {"leaseMs":1000} | POST /lead?region=eu&process=1 | GET /state
+POST /append?except=eu @50 | POST /append?except=mars @51 | POST /append?except=eu&region=us @51 | GET /metrics
 """
 
 SOCKET = """
@@ -146,6 +147,7 @@ configure {"remove":["ap"]} | configure {"remove":["ap"],"force":true} | ack {"r
 clear-resync {"region":"eu"} | wal-start | wal-verify
 wal-append {"region":"us","log":1,"base":{"index":0,"tag":0},"fence":0,"raisesFence":true}
 wal-reset | wal-skip {"region":"eu"} | wal-stop | metrics
+append {"except":"us"} @10 | append {"except":"mars"} @11 | raise-version {"members":3} | raise-version {"members":1}
 """
 
 SUBCOMMANDS = """
