@@ -88,8 +88,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # 1.1.0, 1.2.0, 1.3.0 and 1.4.0.
-        commit: [105b6aee, e2806b5d, 731b9c7a, 6047ffa5]
+        # 1.1.0, 1.2.0, 1.3.0, 1.4.0 and 1.5.0.
+        commit: [105b6aee, e2806b5d, 731b9c7a, 6047ffa5, bbec1125]
     steps:
       - uses: actions/checkout@v5
         with:
