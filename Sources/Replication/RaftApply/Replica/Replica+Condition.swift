@@ -16,9 +16,10 @@ struct ReplicaCondition: Sendable {
     var reportedAt: Int64?
     /// When this member was created, on the same clock.
     let startedAt: Int64
-    /// Counts the appends and proposals that take a timestamp from the log's clock; the difference is those in flight.
+    /// Counts the appends and proposals that take a timestamp from the log's clock; `begun - ended` are in flight.
     ///
-    /// A single-member plug advances its clock under this lock, so none can begin between its check and the jump.
+    /// A single-member plug checks these counts and advances its clock under this lock, so that no such call can begin
+    /// in between.
     var datedCalls = (begun: 0, ended: 0)
     /// The indices that other members have reached and this one has not, each with the time when it learned of that.
     ///

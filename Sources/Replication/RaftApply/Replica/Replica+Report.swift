@@ -88,7 +88,7 @@ extension Replica {
         }
     }
 
-    /// Bounds the log's clock by the wall clocks of a majority of members.
+    /// Updates the bounds of the log's clock from the members' wall clocks.
     ///
     /// The caller must hold the lock of `condition`.
     func updateWallClockBounds(from table: MemberTable) {
