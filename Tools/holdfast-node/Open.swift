@@ -1,5 +1,5 @@
-// Unsafe: the path is the caller's, and is only passed on. This cannot be in `HoldfastPlatform`, because it would then
-// replace `open` in every application that uses the library.
+// Unsafe: `open` takes a C string, whose pointer is forwarded and not retained. The function cannot be in
+// `HoldfastPlatform`, because it would then replace `open` in every application that uses the library.
 
 import HoldfastPlatform
 

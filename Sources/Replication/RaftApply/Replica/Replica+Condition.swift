@@ -16,7 +16,7 @@ struct ReplicaCondition: Sendable {
     var reportedAt: Int64?
     /// When this member was created, on the same clock.
     let startedAt: Int64
-    /// Counts the appends and proposals that take a timestamp from the log's clock; `begun - ended` are in flight.
+    /// How many appends and proposals that take a timestamp from the log's clock have begun, and how many have ended.
     ///
     /// A single-member plug checks these counts and advances its clock under this lock, so that no such call can begin
     /// in between.

@@ -93,7 +93,8 @@ extension Replica {
         let aging = clock.isBehindWallClock ? try await stateMachine.statistics() : []
         let limited = aging.filter { $0.limits.ageMaxMilliseconds != nil }
         condition.withLock { condition in
-            // Equal counts mean that no call was in flight while the statistics were read, and none has begun since.
+            // If `begun` equals the earlier value of `ended`, no append or proposal has been in flight since before the
+            // statistics were read, so they are still current.
             let isQuiet = isIdle && condition.datedCalls.begun == ended
             guard limited.allSatisfy({ isQuiet && $0.entries == 0 }) else { return }
             engine.assumeOnlyMember()
