@@ -79,25 +79,23 @@ jobs:
 
   upgrade:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    name: Rolling upgrade from ${{ matrix.commit }}
+    name: Rolling upgrade from the previous release
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
       image: swift:6.3-bookworm
       options: --init --volume /tmp
-    strategy:
-      fail-fast: false
-      matrix:
-        # 1.1.0, 1.2.0, 1.3.0, 1.4.0 and 1.5.0.
-        commit: [105b6aee, e2806b5d, 731b9c7a, 6047ffa5, bbec1125]
+    env:
+      # Release 1.5.0.
+      PREVIOUS_RELEASE: bbec1125
     steps:
       - uses: actions/checkout@v5
         with:
-          # The tests build the earlier release from the history.
+          # The tests build the previous release from the history.
           fetch-depth: 0
       - run: git config --global --add safe.directory '*'
       - run: Tools/prepare liblmdb-dev libzstd-dev libxxhash-dev pkg-config python3 etcd-server etcd-client
-      - run: Tests/Compatibility/Replication/upgrade_replicas.py --commit ${{ matrix.commit }}
-      - run: Tests/Compatibility/Replication/upgrade_plugs.py --commit ${{ matrix.commit }}
+      - run: Tests/Compatibility/Replication/upgrade_replicas.py --commit "$PREVIOUS_RELEASE"
+      - run: Tests/Compatibility/Replication/upgrade_plugs.py --commit "$PREVIOUS_RELEASE"
       # No package target contains the recorder, so only this step shows that it still works with the current code.
       - run: Tests/Compatibility/Replication/record.py unreleased

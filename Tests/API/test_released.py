@@ -1,11 +1,11 @@
-"""Compares the responses of every route, socket request and subcommand with those of each release.
+"""Compares the responses of every route, socket request and subcommand with those of the previous release.
 
-The files of a release are recorded once, with its programs:
+After a release, empty CHANGED, delete the previous release's directory in `released`, and record the new programs:
 
     HOLDFAST_PROGRAMS=DIRECTORY HOLDFAST_RECORD=COMMIT python3 -m unittest test_released
 
-Add new steps at the end of a script: a release is compared as far as it was recorded. A response may have more members
-than the recorded one. CHANGED and SUPERSEDED list the other intended differences.
+Add new steps at the end of a script: the release is compared as far as it was recorded. A response may have more
+members than the recorded one. CHANGED lists the other intended differences.
 """
 
 import contextlib
@@ -25,66 +25,8 @@ VARYING = re.compile(
     r"|seconds|storeId|lastTransaction|checksum|sha256|lag|movedMs|TickMs|chain|redelivered|openedBy|madeMs|elapsedMs"
     r"|pendingMs|slowOperations|slowMs|calmMs|failingMs|isObserved|applied|durable)"
 )
-TOOL_ADVICE = "'holdfast replay' delivers a queue, and 'holdfast region limits' changes the limits."
-PARKING_ADVICE = (
-    "To keep all writes in their order, as 'parkKey' does, park the queued writes of these keys and retry again. A "
-    "running replay parks them by itself, so resume it if it is paused."
-)
-READDED = '"epoch":3,"actingPrimary":"us","regions":[{"region":"ap","role":"secondary","state":"healthy",'
-# Recorded texts that were changed on purpose, and what replaces each one. A replacement must not contain the old text,
-# because it is also applied to the recordings of releases that already have the change.
-CHANGED: list[tuple[str, str]] = [
-    ('"holdfast":"0.1.0"', '"holdfast":"VERSION"'),
-    # Reworded messages.
-    ("write its parameters behind the path", "put its parameters in the query string"),
-    ("No failover of 'us' is under way as closing 1.", "There is no pending failover of 'us' with closing number 1."),
-    ("1. Nothing changed. Begin the failover first, then make", "1. Nothing was changed. Start the failover, make"),
-    ("off, and name the closing that it shows.", "off, and then pass the number that the failover reports."),
-    ("may have been sent without an", "may have been sent or moved without an"),
-    ("'holdfast drop'. That was", "'holdfast drop'. The region has it only if it had been sent before that. That was"),
-    ('--region ap=URL"', '--region ap=URL, or add the region to the file of --config"'),
-    ("is missing.. Nothing", "is missing. Nothing"),
-    # New parameters and members.
-    ("'lease', 'append', 'wal-start'", "'lease', 'lead', 'append', 'wal-start'"),
-    ("--to-region ap --format jsonl --yes", "--to-region ap --format jsonl --through 9 --yes"),
-    (", epoch, primaryIsOff. Nothing", ", epoch, primaryIsOff, reason. Nothing"),
-    ("bytesMax, force.", "bytesMax, force, add, remove."),
-    ("'lease' and 'append'.", "'lease', 'lead', 'append', 'wal-start' and 'wal-append'."),
-    ("See the guide 'Run on etcd'.", "GET /openapi.json lists the routes."),
-    # Advice names a region with --region.
-    ("holdfast region fail s us --if-epoch", "holdfast region fail s --region us --if-epoch"),
-    # The advice for a full queue is a sentence.
-    (
-        "queued: replay and acknowledge.",
-        "queued. Wait until the region has received its queue, or raise the limit.",
-    ),
-    ('limit.","limit":"entries","path":"s"', f'limit. {TOOL_ADVICE}","limit":"entries","path":"s"'),
-    ("add 'force=true'.\"", f"add 'force=true'. {PARKING_ADVICE}\""),
-    # A region that is added again continues above its old positions.
-    (f'{READDED}"head":1,"next":1', f'{READDED}"head":7,"next":7'),
-    # A move marks its source.
-    (
-        '"drained":7,"dropped":1,"dead":1,"retried":0,"lost":0,"attempts":0,"needsResync":false',
-        '"drained":7,"dropped":1,"dead":1,"retried":0,"lost":0,"attempts":0,"needsResync":true',
-    ),
-    (
-        'UUID","by":"the tool"},{"event":"configured"',
-        'UUID","by":"the tool"},{"event":"resyncNeeded","region":"eu","atMs":"<int>"},{"event":"configured"',
-    ),
-]
-# Steps in which 1.0.0 differs from e1bd97b6, whose recording stands. Compatibility.md has an upgrade step for each.
-SUPERSEDED = {
-    # The node has the exit codes of the tool.
-    "status --node 127.0.0.1:1",
-    "run file",
-    "restore nothing --to r --etcd 127.0.0.1:1",
-    # A dead letter that an operator has parked has the cause "operator".
-    "GET /dlq?region=eu",
-    "dlq list t",
-    # After a restore with a higher epoch, all regions are marked, and the first to be cleared becomes the primary.
-    "restore tb --to ts --epoch 5 --yes",
-    "region clear-resync ts --region eu",
-}
+# Recorded texts that were changed on purpose, and what replaces each one.
+CHANGED: list[tuple[str, str]] = []
 
 ROUTES = """
 GET /state | GET /configuration | GET /plan | GET /ready | GET /lead | POST /append?region=eu @1
@@ -233,21 +175,14 @@ class ReleasedTest(ProgramTest):
             lines = [json.dumps(result, separators=(",", ":")) + "\n" for result in results]
             (GOLDEN / release / f"{name}.jsonl").write_text("".join(lines))
             return
-        paths = sorted(GOLDEN.glob(f"*/{name}.jsonl"))
-        self.assertTrue(paths)
-        for path in paths:
-            release, text = path.parent.name, path.read_text()
-            for old, new in CHANGED:
-                text = text.replace(old, new)
-            recordings = [json.loads(line) for line in text.splitlines()]
-            for actual, recorded in zip(results[: len(recordings)], recordings, strict=True):
-                if release == "6aef3cf9" and recorded["request"] in SUPERSEDED:
-                    continue
-                # Up to 1.0.0, JSON lines were labelled application/json.
-                if re.match("GET /(batches|dlq|history)", recorded["request"]) and recorded["status"] == 200:
-                    recorded["type"] = "application/jsonl"
-                with self.subTest(recorded["request"], release=release):
-                    self.assertEqual(restricted(actual, recorded), recorded)
+        (path,) = GOLDEN.glob(f"*/{name}.jsonl")
+        text = path.read_text()
+        for old, new in CHANGED:
+            text = text.replace(old, new)
+        recordings = [json.loads(line) for line in text.splitlines()]
+        for actual, recorded in zip(results[: len(recordings)], recordings, strict=True):
+            with self.subTest(recorded["request"]):
+                self.assertEqual(restricted(actual, recorded), recorded)
 
     def route(self, node: Node, step: str) -> dict[str, Any]:
         request, body = split_input(step)

@@ -26,8 +26,7 @@ def main() -> None:
     built = options.build or builds.build(options.commit)
     with tempfile.TemporaryDirectory(prefix="holdfast-record-") as name:
         work = Path(name)
-        condition = "RELEASE_" + options.release.replace(".", "_")
-        subprocess.run([builds.link("Recorder", built, work / "recorder", "-D", condition)], cwd=work, check=True)
+        subprocess.run([builds.link("Recorder", built, work / "recorder")], cwd=work, check=True)
         shutil.rmtree(fixture, ignore_errors=True)
         fixture.mkdir(parents=True)
         for file in (work / "log", work / "snapshot", work / "rollback"):
