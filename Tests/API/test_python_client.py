@@ -1,6 +1,7 @@
 """holdfast.Client against real nodes."""
 
 import ctypes
+import dataclasses
 import io
 import multiprocessing
 import os
@@ -213,19 +214,37 @@ class ClientTest(ProgramTest):
         self.assertFalse(old.acknowledge())
         self.assertEqual([(each.position, each.key) for each in self.client.read("eu")], [(1, b"new")])
 
-    def test_a_batch_from_before_a_rollback_acknowledges_no_new_write(self) -> None:
+    def batch_from_before_a_rollback(self) -> holdfast.Batch:
+        """Reads a write, and then replaces the store by a copy from before that write, which has the same epoch."""
         self.node.stop()
         copy = shutil.copytree(self.node.directory, self.directory / "copy", ignore=shutil.ignore_patterns("*.sock"))
         self.node.start()
         self.client.append("eu", WRITE)
-        old = self.client.read("eu")
+        batch = self.client.read("eu")
         self.node.stop()
         shutil.rmtree(self.node.directory)
         copy.rename(self.node.directory)
         self.node.start()
+        return batch
+
+    def test_a_batch_from_before_a_rollback_acknowledges_no_new_write(self) -> None:
+        old = self.batch_from_before_a_rollback()
         self.client.append("eu", holdfast.put("new", "v"))
         self.assertFalse(old.acknowledge())
         self.assertTrue(self.client.read("eu").acknowledge())
+
+    def test_a_write_that_arrives_just_after_a_refused_acknowledgement_stays_queued(self) -> None:
+        def append_before_responding(path: str, _body: bytes) -> Reply:
+            response = self.node.ask("POST", path)
+            proxy.intercept = lambda *_: None
+            self.client.append("eu", holdfast.put("new", "v"))
+            return response.status, {}, response.text.encode()
+
+        proxy = self.enterContext(ReverseProxy(self.node.port))
+        proxy.intercept = append_before_responding
+        old = dataclasses.replace(self.batch_from_before_a_rollback(), _transport=self.connect(proxy.url)._transport)
+        self.assertFalse(old.acknowledge())
+        self.assertEqual([(each.position, each.key) for each in self.client.read("eu")], [(1, b"new")])
 
     def test_tls_with_a_client_certificate_and_a_token(self) -> None:
         signed = "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1"

@@ -102,7 +102,7 @@ class _Response(NamedTuple):
         fields = json.loads(body)
         primary = Primary(fields["actingPrimary"], fields["epoch"])
         valid, again = fields["validMs"] / 1000, fields["againMs"] / 1000
-        return cls(primary, valid, again, fields.get("closing"), bool(fields.get("asksDrained")), fields.get("backlog"))
+        return cls(primary, valid, again, fields.get("closing"), fields["asksDrained"], fields.get("backlog"))
 
 
 class _Keeper:
