@@ -53,13 +53,15 @@ import Testing
 
     @Test("doctor warns until the command version is raised") func version() async throws {
         try await SingleMember.run { member in
-            let configuration = FailoverConfiguration(local: "us", regions: ["us", "eu"])
-            let command = FailoverCommand.configure(configuration, limits: nil, force: false, ifEpoch: nil)
-            _ = try await ReplicaSession(member.plug.replica).execute(command)
+            var older = MemberReport(member: "older", syncedIndex: 0)
+            older.version = FailoverCommand.versionMin
+            try await member.plug.replica.engine.report(older)
+            try await member.configure()
             let before = try await member.tool("doctor")
-            #expect(before.status == 0 && before.output.contains("raise-version"))
+            #expect(before.status == 0 && before.output.contains("command version"))
+            try await member.plug.replica.engine.forget(member: "older")
             try await ReplicatedController(member.plug).raiseVersion(members: 1)
-            #expect(try await !member.tool("doctor").output.contains("raise-version"))
+            #expect(try await !member.tool("doctor").output.contains("command version"))
         }
     }
 

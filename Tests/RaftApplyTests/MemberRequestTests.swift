@@ -58,9 +58,8 @@ import Testing
         #expect(try await Self.ask(#"forget {"member":"m9"}"#, target).optional("warning", String.self) != nil)
         #expect(await Self.refusal(#"forget {"member":""}"#, target) == .malformedRequest)
 
-        #expect(target.commandVersion < FailoverCommand.versionMax)
         try await Self.ask("raise-version {}", target)
-        #expect(target.commandVersion == FailoverCommand.versionMax)
+        #expect(try await Self.ask("member {}", target).required("commandVersion") == FailoverCommand.versionMax)
         try await until {
             let status = try await Self.ask("member {}", target)
             let (position, digest) = try await plugs[1].replica.stateMachine.digest()
@@ -69,29 +68,27 @@ import Testing
         await plugs.end()
     }
 
-    @Test("after a restart, an upgrade is not completed while a member may be down") func absent() async throws {
+    @Test("after a restart, the upgrade waits for a member that was known before") func absent() async throws {
         let plugs = try await HostedPlugs(count: 0)
         for member in 0..<3 { try await plugs.start(member) }
-        // Without `configure`, which raises the version of a new deployment, the log stays at the first one.
-        let command = FailoverCommand.configure(Replicas.configuration, limits: nil, force: false, ifEpoch: nil)
-        _ = try await ReplicaSession(plugs[0].replica).execute(command)
-        try await until {
-            (try? String(contentsOfFile: plugs.path(0) + "/holdfast-members", encoding: .utf8)) == "m1\nm2\n"
-        }
+        func known() -> String? { try? String(contentsOfFile: plugs.path(0) + "/holdfast-members", encoding: .utf8) }
+        var older = MemberReport(member: "older", syncedIndex: 0)
+        older.version = FailoverCommand.versionMin
+        try await plugs[0].replica.engine.report(older)
+        try await ReplicatedController(plugs[0]).configure(Replicas.configuration)
+        try await until { known() == "m1\nm2\nolder\n" }
         await plugs.end()
-        for member in 0..<2 { try await plugs.open(member, repeats: false) { $0.proposalMilliseconds = 1000 } }
+        for member in 0..<2 { try await plugs.open(member, repeats: false) }
         for member in 0..<2 { plugs.connect(member) }
         let target = ReplicatedController(plugs[0]).target
-        try await until { try await target.memberStatus().required("members") == ["m0", "m1"] }
         func notices() async throws -> [String] { try await Self.ask("health {}", target).optional("notices") ?? [] }
-        #expect(try await notices().count == 1)
-        #expect(await Self.refusal("raise-version {}", target) == .illegalTransition)
+        try await until { try await notices().first?.hasSuffix(" on m2, older") == true }
         try await until { (try? await Self.ask(#"forget {"member":"m2"}"#, target)) != nil }
-        try plugs[0].sync()
-        #expect(try String(contentsOfFile: plugs.path(0) + "/holdfast-members", encoding: .utf8) == "m1\n")
+        try await until { known() == "m1\nolder\n" }
+        #expect(plugs[0].replica.stateMachine.version == FailoverCommand.versionMin)
         #expect(await Self.refusal(#"raise-version {"members":3}"#, target) == .illegalTransition)
-        try await until { (try? await Self.ask("raise-version {}", target)) != nil }
-        #expect(target.commandVersion == FailoverCommand.versionMax)
+        try await Self.ask("raise-version {}", target)
+        #expect(plugs[0].replica.stateMachine.version == FailoverCommand.versionMax)
         #expect(try await notices() == [])
         await plugs.end()
     }

@@ -52,23 +52,4 @@ import Testing
         for task in running { try await task.value }
         await replicas.stopAll()
     }
-
-    @Test("replicas refuse the log until their upgrade is complete, and relay an outbox with the old command")
-    func upgrade() async throws {
-        let replicas = try await Replicas(MemoryLog(), count: 1)
-        let (session, controller) = (ReplicaSession(replicas.replicas[0]), ReplicatedController(replicas.replicas[0]))
-        _ = try await session.execute(.raiseVersion(FailoverCommand.choosingVersion))
-        _ = try await session.execute(.configure(Replicas.configuration, limits: nil, force: false, ifEpoch: nil))
-        func ask(_ message: String) async -> String {
-            String(decoding: await controller.answer(message.utf8), as: UTF8.self)
-        }
-        #expect(await ask("wal-start {}").contains("Complete the upgrade"))
-        let write = #"{"origin":"us","incarnation":1,"sequence":1,"key":"k","value":"v","timestampMs":1700000000000}"#
-        #expect(await ask(#"append {"regions":["eu"]}"# + "\n" + write).hasPrefix("ok"))
-        #expect(try await replicas.replicas[0].stateMachine.store.read { $0.superblock.outbox } == nil)
-        try await controller.acknowledge("eu", through: 1)
-        try await controller.raiseVersion()
-        #expect(await ask("wal-start {}").hasPrefix("ok"))
-        await replicas.stopAll()
-    }
 }

@@ -32,7 +32,8 @@ import Testing
         for bytes in log.commands.map(\.entry.command) {
             #expect(try CommandEnvelope(decoding: bytes).encoded() == bytes)
         }
-        for envelope in try log.wholeCommands() {
+        // Kind 46 is only decoded.
+        for envelope in try log.wholeCommands() where envelope.kind != 46 {
             let command = try #require(try FailoverCommand.decode(kind: envelope.kind, envelope.payload))
             #expect(command.kind == envelope.kind)
             #expect(command.encoded() == envelope.payload, "\(command)")
@@ -91,15 +92,18 @@ import Testing
         await plug.close()
     }
 
-    @Test("the rules that applying a log cannot show keep their command versions") func versions() {
-        // These decide only what a member may propose. A replica executes such a command in any version.
-        #expect(FailoverCommand.walVersion == 4)
-        #expect(FailoverCommand.contextVersion == 5)
-        #expect(FailoverCommand.removalVersion == 6)
-        #expect(FailoverCommand.receiptVersion == 7)
-        #expect(FailoverCommand.rowComparisonVersion == 7)
-        #expect(FailoverCommand.provenanceTimeVersion == 9)
-        // This one needs a restored store, which no command produces.
+    @Test("a new rollback copy of an old snapshot has the newest command version", arguments: Fixture.replication)
+    func copy(fixture: Fixture) async throws {
+        let log = try RecordedLog(fixture)
+        let plug = try await log.openPlug()
+        try RaftPlug.copyForRollback(log.snapshot, to: log.snapshot + ".copy", epochSeen: 1)
+        try plug.restore(from: log.snapshot + ".copy")
+        #expect(plug.replica.stateMachine.version == FailoverCommand.versionMax)
+        await plug.close()
+    }
+
+    @Test("a rule that applying a log cannot show keeps its command version") func versions() {
+        // This rule needs a restored store, which no command produces.
         #expect(FailoverCommand.formerPrimaryMarkVersion == 9)
     }
 

@@ -1,5 +1,4 @@
 import Holdfast
-import HoldfastTesting
 
 /// The content of the values.
 enum ValueKind: String, Sendable, CaseIterable {

@@ -1,5 +1,4 @@
 import Foundation
-import HoldfastTesting
 
 /// An error of the benchmark, as text for the user.
 struct BenchError: Error, CustomStringConvertible {

@@ -87,7 +87,6 @@ enum WALTargets {
         ]
         let appends: [FailoverCommand] = [
             .appendFromOutbox(["eu"], frames),
-            .appendMoved("eu", frames, MoveReceipt(queue: 1, source: "a", through: 2)),
             .appendRequeued(
                 ["eu"],
                 frames,

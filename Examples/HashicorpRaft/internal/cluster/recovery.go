@@ -27,8 +27,7 @@ func (m *Member) DeleteUnsynced() {
 	m.cluster.Check(os.RemoveAll(filepath.Join(m.dataPath(), "holdfast", "UNSYNCED")))
 }
 
-// RollBackToCurrent raises the command version, and rolls back to the current state. Clients can return afterwards.
+// RollBackToCurrent rolls back to the current state. Clients can return afterwards.
 func (c *Cluster) RollBackToCurrent(epochSeen uint64) {
-	c.OnLeader("POST", "/holdfast", fmt.Sprintf(`raise-version {"members":%d}`, len(c.Members)), nil)
 	c.OnLeader("POST", fmt.Sprint("/restore-current?epoch=", epochSeen), "", nil)
 }

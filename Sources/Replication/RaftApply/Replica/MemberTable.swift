@@ -140,6 +140,17 @@ package struct MemberTable: Sendable {
     /// Whether the observer's own reports have been arriving for so long that any running member's would have too.
     var hasListenedForOthers: Bool { reportingMilliseconds >= Self.silentMillisecondsMax }
 
+    /// Whether the observer has been reporting for so long that every member that reports on time has done so too.
+    var hasHeardRunningMembers: Bool { reportingMilliseconds >= reportMillisecondsMax }
+
+    /// The number of members whose reports arrive on time, with the observer.
+    var reportingCount: Int { 1 + others.count(where: isReporting) }
+
+    /// The names of the other members that are not gone, and report a command version below `version`.
+    func runningMembers(below version: UInt32) -> [String] {
+        live.filter { $0.member != observer && $0.version ?? version < version }.map(\.member).sorted()
+    }
+
     /// Whether the member's reports arrive on time.
     ///
     /// A recent timestamp alone does not show that, because the clock that wrote it may have been ahead.

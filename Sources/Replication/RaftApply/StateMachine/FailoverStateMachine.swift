@@ -214,7 +214,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
     var queueBytes: UInt64 { holder.published.queueBytes }
 
     /// The command version that is in effect in the log.
-    var version: UInt32 { holder.published.applied.version }
+    package var version: UInt32 { holder.published.applied.version }
 
     /// The statistics of every queue, sorted by the bytes of the region's name.
     ///

@@ -55,7 +55,7 @@ struct ReplicaState: Sendable {
     }
 
     /// Throws `unknownCommand` if the log uses rules for commands that this program does not know.
-    private static func checkVersion(_ version: UInt32) throws(HoldfastError) {
+    static func checkVersion(_ version: UInt32) throws(HoldfastError) {
         guard version > FailoverCommand.versionMax else { return }
         throw HoldfastError(
             code: .unknownCommand,

@@ -36,7 +36,7 @@ extension Route {
         .post(
             "/raise-version",
             role: .operate,
-            summary: "Completes an upgrade of all replicas.",
+            summary: "Completes an upgrade without waiting for absent replicas.",
             parameters: [.epoch],
             returns: .empty
         ) { api, request in

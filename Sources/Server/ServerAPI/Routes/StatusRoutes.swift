@@ -128,5 +128,6 @@ extension Route {
         "regions": .list(regionStatus), "needsCredentials": .flag, "exposure?": .text, "credentialsProblem?": .text,
         "configurationProblem?": .text, "certificates": .list(["path": .text, "validMs": .integer]),
         "declarationProblem?": .text, "totalLimitUse?": .number, "refusal?": ["code": .text, "message": .text],
+        "commandVersion?": .count, "notices?": .list(.text),
     ]
 }

@@ -159,6 +159,8 @@ package struct ClusterStatus: Decodable {
     var totalLimitUse: Double?
     /// Why the store of the node that was queried rejects all appends; nil if it accepts them.
     var refusal: Refusal?
+    /// What an operator should know, although nothing is wrong.
+    var notices: [String]?
 
     var isLocal: Bool { mode == "local" }
 }
@@ -201,6 +203,7 @@ extension ClusterStatus {
             }
             lines += [""] + Self.rows([titles] + rows, numbers: [3, 4, 5])
         }
+        for notice in notices ?? [] { lines += ["", "Note: \(printable(notice))."] }
         for problem in problems {
             lines += ["", printable(problem.text), "  next: \(printable(problem.next))"]
         }

@@ -27,8 +27,9 @@ extension NodeAPI {
         let trouble = await observer.storeFailure().map { "stopped: \($0)" } ?? missing
         // A failure to trim the log appears in the text but does not fail the check, because the replica still works.
         let trim = replica?.trimFailure.map { "; the log grows, since it cannot be trimmed: \($0)" } ?? ""
+        let upgrade = replica?.upgradeNotice.map { "; \($0)" } ?? ""
         return .text(
-            "\(trouble ?? "good"), applied \(backend.appliedIndex), member \(backend.name)\(trim)\n",
+            "\(trouble ?? "good"), applied \(backend.appliedIndex), member \(backend.name)\(trim)\(upgrade)\n",
             trouble == nil ? 200 : 503
         )
     }
@@ -96,6 +97,9 @@ extension NodeAPI {
             return [ReadinessFailure(reason: "needsSnapshot", message: message)]
         }
         var obstacles: [ReadinessFailure] = []
+        if let refusal = replica.versionRefusal {
+            obstacles.append(ReadinessFailure(reason: "logUnavailable", message: refusal.message))
+        }
         if let failure = log.failure {
             let isCutOff = backend.cluster.outage?.milliseconds ?? 0 > outageMillisecondsMax
             obstacles.append(ReadinessFailure(reason: "logUnavailable", message: failure, isShared: !isCutOff))

@@ -53,6 +53,8 @@ extension NodeAPI {
             "configurationProblem": server.configurationProblem, "certificates": certificates, "disk": disk,
             "declarationProblem": server.declaration?.differences(from: machine?.configuration, view.queues),
             "totalLimitUse": facts.totalLimitUse, "refusal": refusal, "diskDelay": observer.delay.members,
+            "commandVersion": replicated?.replica.stateMachine.version,
+            "notices": replicated?.replica.upgradeNotice.map { [$0] },
         ]
         return members.json
     }

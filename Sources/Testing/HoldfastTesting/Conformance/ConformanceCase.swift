@@ -45,8 +45,8 @@ public enum ConformanceRule: Int, Sendable, Hashable, CaseIterable {
     case digests
     /// A replica stops before a command that it does not know.
     ///
-    /// To upgrade, replace all members and then call `ReplicatedController.raiseVersion()` once. That call can detect
-    /// an older member only if the log stores the whole `MemberReport`.
+    /// The leader completes an upgrade once all members report the new version. If the log does not store the whole
+    /// `MemberReport`, call `ReplicatedController.raiseVersion(members:)` after you have replaced the last member.
     case versions
     /// A replica stops with `logWentBack` if it finds a different log, or one that ends before its applied index.
     case identity

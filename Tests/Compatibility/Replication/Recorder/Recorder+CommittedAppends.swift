@@ -1,4 +1,3 @@
-#if !RELEASE_1_1_0 && !RELEASE_1_2_0
 @testable import Holdfast
 @testable import RaftApply
 @testable import ReplayFormat
@@ -14,12 +13,8 @@ extension Recorder {
 
     func recordCommittedAppends() async throws {
         try await emptyQueues()
-        #if !RELEASE_1_3_0
         try await commitWithJumps()
-        #endif
-        #if !RELEASE_1_3_0 && !RELEASE_1_4_0
         try await commitToEmptyQueues()
-        #endif
         try await commitWithEachKindOfTime()
         try await commitBeyondLimits()
         try await commitUnqueuedWrites()
@@ -119,4 +114,3 @@ extension Recorder {
         try await run(.clearResync(regions[2]))
     }
 }
-#endif

@@ -45,19 +45,11 @@ extension Recorder {
         health.disk.slowMs = 14
         health.disk.calmMs = 15
         health.log = [LogGrowth.Span(index: 16, entries: 17, bytes: 18)]
-        #if !RELEASE_1_1_0
         health.pendingMs = 19
         health.hasLostCommands = false
-        #endif
-        #if !RELEASE_1_1_0 && !RELEASE_1_2_0
         health.firstSessionIndex = 1_000_000
-        #endif
-        #if !RELEASE_1_1_0 && !RELEASE_1_2_0 && !RELEASE_1_3_0
         health.isLeading = true
-        #endif
-        #if !RELEASE_1_1_0 && !RELEASE_1_2_0 && !RELEASE_1_3_0 && !RELEASE_1_4_0
         health.leaseRequestAges = ["eu": 20]
-        #endif
         var report = MemberReport(
             member: "complete",
             syncedIndex: 1,
@@ -68,9 +60,7 @@ extension Recorder {
         )
         report.version = 5
         report.space = ReplicaSpace(free: 6000, total: 8000, liveBytes: 100, queueBytes: 50)
-        #if !RELEASE_1_1_0 && !RELEASE_1_2_0
         report.space?.location = "'/var/lib/holdfast/replica' on the machine r1"
-        #endif
         report.health = health
         return report
     }

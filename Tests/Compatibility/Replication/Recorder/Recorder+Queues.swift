@@ -83,13 +83,9 @@ extension Recorder {
         try await remove(.move, from: "eu", offsets: 7...8, isSelective: true)
         try await run(.dropDead("eu", .all, below: 9999))
 
-        var receipt = MoveReceipt(queue: try await head(of: "ap").queue, source: "store/2#3 4", through: 17)
-        try await run(.appendMoved("ap", frames(newWrites(1)), receipt))
-        receipt.through = 19
+        let receipt = MoveReceipt(queue: try await head(of: "ap").queue, source: "store/2#3 4", through: 19)
         var sources = [Requeue.Source(Provenance(queue: 2, position: 18, isFirst: true), count: 2)]
-        #if !RELEASE_1_1_0
         sources[0].start.time = now
-        #endif
         try await run(.appendRequeued(["ap"], frames(newWrites(2)), Requeue(receipt: receipt, sources: sources)))
         sources = [.init(Provenance(store: StoreID(high: 5, low: 6), queue: 4, position: 30, isFirst: false), count: 1)]
         try await run(.appendRequeued(["ap"], frames(newWrites(1)), Requeue(sources: sources)))
