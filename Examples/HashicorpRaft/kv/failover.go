@@ -36,7 +36,6 @@ func registerControllerFlags(flags *flag.FlagSet, controller *holdfast.Endpoint)
 	flags.StringVar(&controller.Certificate, "controller-certificate", "",
 		"a `file` with the client certificate for the controller")
 	flags.StringVar(&controller.Key, "controller-key", "", "a `file` with the key of that certificate")
-	flags.String("peers", "", "has no effect, because the controller knows the other `regions`")
 }
 
 // controlled makes the plug an outbox. The controller keeps the queues of the other regions, so that it knows which

@@ -36,7 +36,7 @@ func TestTheLeasesAndTheOutboxUseTheTokenAndTheAuthority(t *testing.T) {
 	certificate := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: controller.Certificate().Raw})
 	check(t, os.WriteFile(authority, certificate, 0o600))
 
-	const flags = "-region eu -peers us,ap -controller %s/ -controller-headers %s -controller-authority %s"
+	const flags = "-region eu -controller %s/ -controller-headers %s -controller-authority %s"
 	config := configure(t, fmt.Sprintf(flags, controller.URL, headers, authority))
 	check(t, Init(config))
 	s := lead(t, config)

@@ -33,18 +33,9 @@ package final class ControlClient: Sendable {
         isOperator: Bool = false,
         store: () throws(HoldfastError) -> StoreID
     ) throws(HoldfastError) {
-        let greeting: (socket: UnixSocket, response: ControlMessage)?
-        do throws(HoldfastError) {
-            greeting = try Self.handshake(directory, within: milliseconds, usesReserve: false, store)
-        } catch {
-            // All ordinary connections are busy, so an operator retries on a reserved one. The first `hello` omits the
-            // field "operator", because services of earlier releases reject it.
-            guard error.code == .overloaded, isOperator,
-                let reserved = try? Self.handshake(directory, within: milliseconds, usesReserve: true, store)
-            else { throw error }
-            greeting = reserved
+        guard let greeting = try Self.handshake(directory, within: milliseconds, isOperator: isOperator, store) else {
+            return nil
         }
-        guard let greeting else { return nil }
         try self.init(greeting.socket, greeting.response)
     }
 
@@ -60,9 +51,9 @@ package final class ControlClient: Sendable {
     private static func handshake(
         _ directory: String,
         within milliseconds: Int64,
-        usesReserve: Bool,
+        isOperator: Bool,
         _ store: () throws(HoldfastError) -> StoreID
-    ) throws(HoldfastError) -> (UnixSocket, ControlMessage)? {
+    ) throws(HoldfastError) -> (socket: UnixSocket, response: ControlMessage)? {
         let socket: UnixSocket
         do throws(SystemError) {
             socket = try UnixSocket(connectingTo: directory + "/" + DataFile.socketName)
@@ -72,7 +63,7 @@ package final class ControlClient: Sendable {
         }
         let hello = ControlMessage(
             "hello",
-            ["version": ControlMessage.version, "store": try store().description, "operator": usesReserve ? true : nil]
+            ["version": ControlMessage.version, "store": try store().description, "operator": isOperator ? true : nil]
         )
         guard let response = try Self.exchange(hello, socket, within: milliseconds, { _ in }) else {
             guard !socket.wait(until: .readable, milliseconds: 0) else { throw .serviceEnds }

@@ -35,8 +35,6 @@ package protocol ReplayQueues: Sendable {
     ) async throws(HoldfastError) -> Value
 
     /// Reads the first entries of a queue, or those from `position` on.
-    ///
-    /// If another process owns the store and runs an earlier release, it refuses a request with a `position`.
     func readHead(
         _ region: RegionID,
         from position: UInt64?,

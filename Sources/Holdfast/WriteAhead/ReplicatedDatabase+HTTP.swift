@@ -19,8 +19,6 @@ extension ReplicatedDatabase {
         if ControlMessage.linkKinds.contains(where: { message.starts(with: "\($0) ".utf8) }) {
             return Response(status: 200, body: await answer(message))
         }
-        // A store of an earlier release takes any other response to its empty probe for a heartbeat.
-        if message.isEmpty, let failure = databaseFailure { return Response(status: 503, body: Array(failure.utf8)) }
         do {
             return Response(status: 200, body: try await receive(message))
         } catch {

@@ -76,7 +76,7 @@ struct WALResponse: Sendable {
     var cursor: DatabaseCursor
     /// Whether the database follows the sender's log, and has everything that was sent.
     var matchesLog: Bool
-    /// The database engine; nil if the region takes no part in the comparison of rows, as earlier releases do not.
+    /// The database engine; nil if the region takes no part in the comparison of rows.
     var engine: String?
     var sample: RowSample?
     /// Whether statements of the application may have committed by themselves, so that the rows need a comparison.

@@ -25,8 +25,8 @@ package enum AssignedOrigin: Sendable, CaseIterable {
     /// `UUID.mN`: the tool assigns it to writes that have been in a queue before.
     ///
     /// For a move, the UUID and `N` name the source queue, and the sequence numbers depend on the entries' positions
-    /// and times, so a repeated move assigns the same identities, and a rolled-back source other ones. For an append to
-    /// an earlier release, `N` is 0 and the UUID is random.
+    /// and times, so a repeated move assigns the same identities, and a rolled-back source other ones. Old stores also
+    /// have origins with a random UUID, in which `N` is 0.
     case requeued
 
     /// The origin of this kind for a store, and for a queue's number or a hash.

@@ -7,7 +7,6 @@ struct BatchAppender: Sendable {
     var ifEpoch: UInt64?
     /// Whether acknowledgements are printed; cleared if the reader closes the pipe, while the appends continue.
     var printsAcks: Bool
-    private let requeued = RequeuedAppend()
 
     init(regions: [RegionID], ifEpoch: UInt64?, printsAcks: Bool) {
         (self.regions, self.ifEpoch, self.printsAcks) = (regions, ifEpoch, printsAcks)
@@ -21,7 +20,7 @@ struct BatchAppender: Sendable {
         guard let requeue = batch.requeue else {
             return try await store.respond(to: ControlMessage("append", members, content))
         }
-        return try await requeued.send(content, members, requeue, to: store)
+        return try await store.append(content, members, as: requeue)
     }
 
     /// Appends a batch and, with `--print-acks`, prints its receipts at once, since the producer may wait for them.

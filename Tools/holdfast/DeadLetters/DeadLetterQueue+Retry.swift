@@ -49,14 +49,12 @@ extension DeadLetterQueue {
         func run() async throws {
             let (selection, found) = try changed.find()
             let (result, left) = try await argument.withStore { store in
-                // `GuardedRetry` checks here whether newer writes of the same keys are queued, so that the check also
-                // works with a service of an earlier release.
-                let checked: JSONFields = ["force": store.usesSocket ? nil : true]
                 let policy = OrderPolicy(dropReplaced: dropReplaced, force: force)
                 let retry = GuardedRetry(region, selection.letters(found), policy)
                 let outcome = try await retry.run(store) { (command) async throws(HoldfastError) in
                     guard case .retryDead = command else { return try await store.execute(command) }
-                    return try await store.execute(command, checked)
+                    // `GuardedRetry` has already checked whether newer writes of the same keys are queued.
+                    return try await store.execute(command, ["force": true])
                 }
                 switch outcome {
                 case .refused(let refusal): throw failure(refusal, selection)

@@ -118,11 +118,8 @@ struct Move: AsyncParsableCommand, Interruptible {
         ]
         let warning = Field("orderWarning", move.orderWarning, as: "warning").only(if: move.orderWarning != nil)
         let staying = stayingFields(plan, left.dead, try await source.hasLostWrites(region))
-        let lacking = sourceFields(
-            isMarked: left.needsResync,
-            hasMoved: move.moved.count + move.dropped.count > 0,
-            dead: left.dead
-        )
+        let isMarked = left.needsResync && move.moved.count + move.dropped.count > 0
+        let lacking = sourceFields(isMarked: isMarked, dead: left.dead)
         return (plan, counts + staying + lacking + [warning] + move.warningFields)
     }
 
@@ -216,17 +213,13 @@ struct Move: AsyncParsableCommand, Interruptible {
     }
 
     /// The fields of the result that say what the source's region lacks, and how its dead letters can follow.
-    private func sourceFields(isMarked: Bool, hasMoved: Bool, dead: UInt64) -> [Field] {
+    private func sourceFields(isMarked: Bool, dead: UInt64) -> [Field] {
         let place = "\(shellQuoted(argument.store)) --region \(region)"
-        // A service or replicas of an earlier release set no mark.
-        let consequence =
-            isMarked
-            ? "It is marked as needing a resync; once it has them, run: holdfast region clear-resync \(place)"
-            : "The store could not mark it, so do not let it become the primary."
+        let consequence = "It is marked as needing a resync; once it has them, run: holdfast region clear-resync \(place)"
         let retry = "To move the dead letters too, run this and then move again: holdfast dlq retry \(place) --all"
         return [
-            Field("sourceNeedsResync", isMarked, as: "source", "'\(region)' lacks the moved writes. \(consequence)")
-                .only(if: hasMoved),
+            Field("sourceNeedsResync", true, as: "source", "'\(region)' lacks the moved writes. \(consequence)")
+                .only(if: isMarked),
             Field(text: "next", retry).only(if: dead > 0),
         ]
     }

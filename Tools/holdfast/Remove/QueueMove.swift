@@ -27,7 +27,6 @@ final class QueueMove {
     /// How many entries had been dropped or parked in the source when the current batch was read.
     private var removedByOthers: UInt64 = 0
     private var isBatchOutdated = false
-    private let append = RequeuedAppend()
     private var lastProgress = System.elapsedMilliseconds
 
     private static let (batchEntriesMax, batchBytesMax) = (16_384, 4 << 20)
@@ -165,7 +164,7 @@ final class QueueMove {
     /// Appends to the target, and returns the number of writes that were new to it.
     private func store(_ writes: [OutstandingWrite], _ requeue: Requeue) async throws(HoldfastError) -> Int {
         do throws(HoldfastError) {
-            let response = try await append.send(.writes(writes), ["regions": [plan.target.region]], requeue, to: to)
+            let response = try await to.append(.writes(writes), ["regions": [plan.target.region]], as: requeue)
             guard case .appended(let receipts) = try FailoverOutcome(response), let receipt = receipts.first else {
                 throw FailoverOutcome.wrong
             }

@@ -11,7 +11,7 @@ struct RemovalOptions: ParsableArguments {
     static let limits = """
         A batch that has been sent cannot be recalled, so pause a running replay first. The result says which entries \
         may have been sent. A large selection takes several transactions; after an interruption, run the command \
-        again. Once this command has been used, older releases that lack it refuse to open the store.
+        again.
         """
 
     @OptionGroup var argument: StoreArgument

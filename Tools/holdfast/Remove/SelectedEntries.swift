@@ -67,9 +67,10 @@ extension StoreAccess {
         guard var request = ControlMessage(.remove(step)) else { preconditionFailure("a removal has no request") }
         request.members.all += (["epoch": ifEpoch] as JSONFields).all
         return try await respond(to: request).read { (members) throws(JSONError) in
-            // A service of an earlier release does not say what it has sent.
-            let sent = try members.optional("mayArriveThrough", UInt64.self) ?? step.positions.last?.upperBound
-            return RemovalResult(count: try members.required("count"), mayArriveThrough: sent ?? 0)
+            RemovalResult(
+                count: try members.required("count"),
+                mayArriveThrough: try members.required("mayArriveThrough")
+            )
         }
     }
 }

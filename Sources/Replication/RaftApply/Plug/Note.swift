@@ -7,7 +7,7 @@ enum Note: Codable {
     /// A no-op whose index serves as the barrier for a linearizable read; the random number makes it unique.
     case read(UInt64)
     /// `leads` says whether the member does the leader's work because the engine names it, which counts as a claim.
-    /// Earlier versions omit it.
+    /// Old logs have reports without it.
     case report(MemberReport, leads: Bool?)
     case forget(String)
     /// The process with this ID claims the leadership, or renews its claim; see ``LeaderClaims``.

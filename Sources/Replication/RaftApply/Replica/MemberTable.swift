@@ -109,7 +109,7 @@ package struct MemberTable: Sendable {
                 member.extrapolatedMilliseconds += passed
                 return member
             }
-            // Earlier versions report only the log's time, which follows their wall clock if that is ahead.
+            // Old reports have only the log's time, which follows the member's wall clock if that is ahead.
             let offset = (report.health?.wallMs ?? report.at) &- now
             let age = max(0, time.milliseconds(since: Timestamp(milliseconds: report.at)))
             return Member(

@@ -14,10 +14,9 @@ package struct ClusterStatus: Decodable {
         var prefix: String
         /// The reason why etcd is rejecting writes although it responds; nil while it accepts them.
         var writeFailure: String?
-        // Earlier releases do not send the following fields.
         /// Why the node that was queried cannot read the log; nil if it can.
         var failure: String?
-        var members: [LogServer]?
+        var members: [LogServer]
     }
 
     struct Replica: Decodable {
@@ -26,16 +25,15 @@ package struct ClusterStatus: Decodable {
         var lag: UInt64
         var silentMs: Int64
         var missingSnapshot: UInt64?
-        /// The replica's disk space; nil if the replica runs a version that does not report it.
+        /// The replica's disk space; nil until it has measured that.
         var disk: Disk?
-        // Earlier releases do not send the following fields.
         var diskDelay: DiskDelay?
         /// By how much its wall clock is ahead of the other replicas'.
         var clockErrorMs: Int64?
         var snapshotFailure: String?
         var contact: Contact?
         /// False if `silentMs` comes from the timestamp of a report that the queried node found when it started.
-        var isObserved: Bool?
+        var isObserved: Bool
         /// The regions for which it has another URL than the queried node.
         var otherUrls: [String]?
     }
@@ -128,7 +126,7 @@ package struct ClusterStatus: Decodable {
     var member: String
     var appliedIndex: UInt64
     var lastIndex: UInt64?
-    /// The location and state of the replicated log; nil for a local store, or if the replica runs an older version.
+    /// The location and state of the replicated log; nil for a local store.
     var log: Log?
     var leader: String?
     var epoch: UInt64?
@@ -146,15 +144,14 @@ package struct ClusterStatus: Decodable {
     var credentialsProblem: String?
     /// Why the node that was queried is not using its configuration file; nil if it is.
     var configurationProblem: String?
-    // Earlier releases do not send the following fields.
-    var mode: String?
+    var mode: String
     /// The settings in which the deployment differs from the queried node's declaration; nil if it does not.
     var declarationProblem: String?
-    var needsCredentials: Bool?
-    var certificates: [Certificate]?
+    var needsCredentials: Bool
+    var certificates: [Certificate]
     /// The disk of the node that was queried.
     var disk: Disk?
-    var diskDelay: DiskDelay?
+    var diskDelay: DiskDelay
     /// How close the total limit is to rejecting writes, which it does at 1; nil without one.
     var totalLimitUse: Double?
     /// Why the store of the node that was queried rejects all appends; nil if it accepts them.

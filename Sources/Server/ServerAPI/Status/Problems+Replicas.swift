@@ -125,7 +125,7 @@ extension ClusterStatus {
 
     private func silenceProblem(_ replica: Replica) -> Problem {
         let silence =
-            replica.isObserved == false
+            !replica.isObserved
             ? "The state of replica \(replica.member) is unknown: it has not reported since \(member) started, and its "
                 + "last report is dated \(duration(replica.silentMs)) ago."
             : "Replica \(replica.member) has not reported for \(duration(replica.silentMs))."

@@ -32,7 +32,7 @@ extension ClusterStatus {
             var problem = problem
             // The suggested commands lack the token or certificate that this node requires, so they cannot be run
             // unchanged.
-            if needsCredentials == true, !problem.next.hasPrefix("etcdctl") { problem.isCommand = false }
+            if needsCredentials, !problem.next.hasPrefix("etcdctl") { problem.isCommand = false }
             return problem
         }
     }
@@ -93,7 +93,7 @@ extension ClusterStatus {
             )
         }
         if isLocal, let problem = disk?.problem(of: member) { problems.append(problem) }
-        if let problem = diskDelay?.problem(of: isLocal ? member : "replica \(member)") { problems.append(problem) }
+        if let problem = diskDelay.problem(of: isLocal ? member : "replica \(member)") { problems.append(problem) }
         let reload = "the file on \(member); it is reloaded without a restart"
         let files: [(ProblemKind, String?)] = [
             (.credentials, credentialsProblem), (.configuration, configurationProblem),
@@ -116,7 +116,7 @@ extension ClusterStatus {
                 )
             )
         }
-        for certificate in certificates ?? [] where certificate.validMs < Self.renewalMilliseconds {
+        for certificate in certificates where certificate.validMs < Self.renewalMilliseconds {
             let when = certificate.validMs > 0 ? "expires in \(duration(certificate.validMs))" : "has expired"
             problems.append(
                 Problem(

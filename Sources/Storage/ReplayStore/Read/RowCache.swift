@@ -5,8 +5,7 @@ internal import ReplayFormat
 ///
 /// Each read needs all its rows from one commit, and cannot know in advance where it will stop. The excerpts of a long
 /// scan therefore overlap. As in a conditional HTTP request, the reader sends digests of the rows that it has, and the
-/// server omits those that are unchanged. A cached row is never used without that confirmation. An older server ignores
-/// the digests, and sends everything.
+/// server omits those that are unchanged. A cached row is never used without that confirmation.
 package struct RowCache: Sendable {
     private struct Source: Hashable {
         let table: Table

@@ -130,7 +130,7 @@ package struct WriteAge: Sendable {
 extension Provenance {
     /// The provenance of a write that is not recorded as queued again.
     package init(ofNew write: OutstandingWrite, at position: UInt64, of queue: UInt32, enqueuedAt: Timestamp) {
-        // The origin reveals an `--as-new` even where a service of an earlier release has not recorded it.
+        // The origin reveals an `--as-new` even in an old store that has no record of it.
         let isNew = AssignedOrigin(of: write.origin) != .requeued
         self.init(queue: queue, position: position, isFirst: isNew, time: isNew ? enqueuedAt : nil)
     }

@@ -3,7 +3,7 @@ import Holdfast
 
 /// The option `--region` of a subcommand that acts on one region.
 ///
-/// The region is also accepted as a hidden positional argument, for compatibility with earlier releases.
+/// The region is also accepted as a positional argument, which the help does not show.
 struct RegionOption: ParsableArguments {
     @Option(
         name: .customLong("region"),

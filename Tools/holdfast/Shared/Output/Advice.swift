@@ -75,8 +75,8 @@ extension HoldfastError {
             && text.parts.contains(where: { if case .owner = $0.meaning { true } else { false } }):
             message +=
                 " This command can share the store with a service that listens on 'control.sock', but that process is "
-                + "not listening. It is another command, a service with Holdfast 0.1.0, or a service whose log "
-                + "explains why it has no socket. Use --wait 1h to wait for it to exit."
+                + "not listening. It is another command, or a service whose log explains why it has no socket. "
+                + "Use --wait 1h to wait for it to exit."
         case (.inUse, _) where HoldfastTool.subcommand == "compact" && path != nil:
             message += " A store cannot be compacted while it is in use."
         default: break

@@ -29,7 +29,7 @@ enum MemberState {
         } else if let reason = FailoverStateMachine.recordedFailure(at: place.socket) {
             self = .stopped(reason)
         } else if let cause = staleness?.cause, Self.failures.contains(cause.code) {
-            // Earlier releases leave no record, and neither does a replica whose disk has failed.
+            // A replica whose disk has failed leaves no record.
             self = .stopped("\(cause)")
         } else {
             self = staleness.map(Self.unconfirmed) ?? .notRunning

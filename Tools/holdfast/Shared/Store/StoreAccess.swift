@@ -36,8 +36,6 @@ final class StoreAccess: StoreReading {
 
     /// Whether this process opened the store itself, and so holds its lock, rather than connecting to a service.
     var isOwn: Bool { present is LocalControl }
-    /// Whether requests go to a control socket, where the service may be running an earlier release.
-    var usesSocket: Bool { present is ServiceControl }
     var now: Timestamp { present.now }
     var codec: FrameCodec { present.codec }
 
