@@ -526,8 +526,8 @@ MUTANTS = [
     (
         "a rollback ignores the epoch that was seen",
         REPLICA + "Plug/RaftPlug+Rollback.swift",
-        "to: copy, epochSeen: epochSeen)",
-        "to: copy, epochSeen: ON ? nil : epochSeen)",
+        "rollingBackTo: view, epochSeen: epochSeen)",
+        "rollingBackTo: view, epochSeen: ON ? 0 : epochSeen)",
         "RollbackTests/epoch",
     ),
     (

@@ -71,13 +71,9 @@ final class RollbackCluster: Sendable {
         return path
     }
 
-    func copy(_ backup: String, epochSeen: UInt64? = nil) throws -> String {
+    func copy(_ backup: String, epochSeen: UInt64 = 1) throws -> String {
         let path = newPath()
-        if let epochSeen {
-            try RaftPlug.copyForRollback(backup, to: path, epochSeen: epochSeen)
-        } else {
-            try RaftPlug.copyForRollback(backup, to: path)
-        }
+        try RaftPlug.copyForRollback(backup, to: path, epochSeen: epochSeen)
         return path
     }
 

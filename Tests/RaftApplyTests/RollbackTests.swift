@@ -22,7 +22,7 @@ import Testing
         for plug in cluster.plugs { #expect(await ReplicatedController(plug).health().hasIgnoredRestore) }
         try cluster.restore(try cluster.copy(backup))
         for plug in cluster.plugs { #expect(await !ReplicatedController(plug).health().hasIgnoredRestore) }
-        try await cluster.controller.append([Replicas.write(5), Replicas.write(7)], to: "eu", ifEpoch: 1)
+        try await cluster.controller.append([Replicas.write(5), Replicas.write(7)], to: "eu", ifEpoch: 2)
         #expect(try await cluster.entries.map(\.write) == [1, 2, 3, 4, 5, 7].map { Replicas.write($0) })
         #expect(try await cluster.controller.statistics().filter(\.needsResync).map(\.region) == ["ap", "eu"])
         #expect(cluster.logged.count("The rollback has taken the epoch back") == 0)
@@ -151,7 +151,7 @@ import Testing
         async throws
     {
         let cluster = try await RollbackCluster()
-        // A copy that is used twice repeats its positions, as the copies of earlier releases do.
+        // A copy that is used twice repeats its positions.
         let copy = try cluster.copy(try cluster.backUp())
         try cluster.restore(copy)
         let (received, responds) = (Lock<Set<UInt64>>([]), QueueSignal())
@@ -216,7 +216,7 @@ import Testing
         let controller = cluster.controller
         let backup = try cluster.backUp()
         try await controller.demoteAndPromote("us", to: "eu")
-        try cluster.restore(try cluster.copy(backup, epochSeen: isGiven ? 2 : nil))
+        try cluster.restore(try cluster.copy(backup, epochSeen: isGiven ? 2 : 1))
         #expect(cluster.logged.count("The rollback has taken the epoch back") == (isGiven ? 0 : 2))
         // This is the repair that the message advises.
         if !isGiven { try cluster.restore(try cluster.copy(try cluster.backUp(), epochSeen: 2)) }
@@ -282,7 +282,7 @@ import Testing
         let names = try FileSystem.names(in: cluster.directory.path).sorted()
         let damaged = #expect(throws: HoldfastError.self) { try cluster.copy(backup) }
         #expect(damaged?.code == .damaged)
-        let existing = #expect(throws: HoldfastError.self) { try RaftPlug.copyForRollback(backup, to: backup) }
+        let existing = #expect(throws: HoldfastError.self) { try RaftPlug.copyForRollback(backup, to: backup, epochSeen: 1) }
         #expect(existing?.code == .alreadyExists)
         #expect(try FileSystem.names(in: cluster.directory.path).sorted() == names)
         #expect(try await cluster.end())

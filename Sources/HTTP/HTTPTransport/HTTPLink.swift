@@ -22,12 +22,8 @@ public final class HTTPLink: ControllerLink {
     /// - Parameters:
     ///   - urls: The URL of the route, or those of all replicas. After a failure, the link moves on to the next URL.
     ///   - headers: Additional headers, such as `Authorization`; they are never logged.
-    public convenience init(urls: [URL], headers: [String: String] = [:]) {
-        self.init(urls: urls, headers: headers, tls: HTTPClientTLS())
-    }
-
-    /// Creates a link with a private certificate authority or a client certificate.
-    public init(urls: [URL], headers: [String: String] = [:], tls: HTTPClientTLS) {
+    ///   - tls: A private certificate authority or a client certificate.
+    public init(urls: [URL], headers: [String: String] = [:], tls: HTTPClientTLS = HTTPClientTLS()) {
         (self.urls, self.headers, self.tls) = (urls, headers, tls)
     }
 

@@ -10,9 +10,9 @@ public import ReplayStore
 /// call can also throw errors of the store, such as `closed`, `poisoned` and `ioFailed`, or of a replicated log, such
 /// as `outcomeUnknown`.
 public protocol DeploymentController: Sendable {
-    /// Demotes the acting primary, and promotes the best secondary.
+    /// Demotes the acting primary, and promotes the best secondary or one that you name.
     ///
-    /// ``RegionFailoverController/plan()`` shows which region that is, and which writes it is missing. Outstanding
+    /// ``RegionFailoverController/plan()`` shows which region is best, and which writes it is missing. Outstanding
     /// writes and dead letters do not prevent a promotion; ``Promotion/pending`` reports their number. With leases, the
     /// call first waits until the old primary's leases have expired. See `Documentation/Leases.md`.
     ///
@@ -27,43 +27,12 @@ public protocol DeploymentController: Sendable {
     ///
     /// - Parameters:
     ///   - failed: The acting primary, in any state of health.
-    ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
-    /// - Returns: Both regions and the new epoch. Pass the epoch as a fencing token to every system that must reject
-    ///   the old primary.
-    /// - Throws: ``HoldfastError``, with `staleEpoch`, `unknownRegion`, `illegalTransition` or
-    ///   `noSecondaryAvailable`.
-    @discardableResult
-    func demoteAndPromote(_ failed: RegionID, ifEpoch: UInt64?) async throws(HoldfastError) -> Promotion
-
-    /// Demotes the acting primary, and promotes a region that you name.
-    ///
-    /// A replicated controller refuses this call until all replicas have been upgraded to a version that supports it.
-    ///
-    /// - Parameters:
-    ///   - failed: The acting primary, in any state of health.
-    ///   - successor: A secondary.
-    ///   - force: Whether the successor may be silent, or in no tier.
-    ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
-    /// - Returns: Both regions and the new epoch. Pass the epoch as a fencing token to every system that must reject
-    ///   the old primary.
-    /// - Throws: ``HoldfastError``, with `staleEpoch`, `unknownRegion` or `illegalTransition`.
-    @discardableResult
-    func demoteAndPromote(
-        _ failed: RegionID,
-        to successor: RegionID,
-        force: Bool,
-        ifEpoch: UInt64?
-    ) async throws(HoldfastError) -> Promotion
-
-    /// Demotes the acting primary and promotes a secondary, reporting progress while it waits for leases to expire.
-    ///
-    /// - Parameters:
-    ///   - failed: The acting primary, in any state of health.
     ///   - successor: A secondary; nil for the best one.
     ///   - force: Whether the successor may be silent, or in no tier.
     ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
     ///   - progress: Called once a second while the old primary may still hold a lease.
-    /// - Returns: Both regions and the new epoch.
+    /// - Returns: Both regions and the new epoch. Pass the epoch as a fencing token to every system that must reject
+    ///   the old primary.
     /// - Throws: ``HoldfastError``, with `staleEpoch`, `unknownRegion`, `illegalTransition` or `noSecondaryAvailable`.
     @discardableResult
     func demoteAndPromote(
@@ -107,24 +76,14 @@ public protocol DeploymentController: Sendable {
     /// - Parameters:
     ///   - region: A live secondary.
     ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
-    /// - Returns: Both regions, the new epoch and the events.
-    /// - Throws: ``HoldfastError``, with `staleEpoch`, `unknownRegion`, `illegalTransition`, `replayPending`
-    ///   or `needsResync`.
-    @discardableResult
-    func switchover(to region: RegionID, ifEpoch: UInt64?) async throws(HoldfastError) -> Promotion
-
-    /// Performs a switchover with a timeout, reporting progress while it waits.
-    ///
-    /// - Parameters:
-    ///   - region: A live secondary.
-    ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
     ///   - withinMilliseconds: The timeout, capped at one hour, which applies twice. While the target is catching up
     ///     and writes continue, the call fails if the target's backlog does not shrink for this long. After the leases
     ///     have expired, writers are blocked for at most this long; then the switchover is aborted and the old primary
     ///     resumes.
     ///   - progress: Called whenever the stage changes, and once a second.
     /// - Returns: Both regions, the new epoch, and the time for which no leases were granted.
-    /// - Throws: ``HoldfastError``, with the codes of ``switchover(to:ifEpoch:)``, or with `cancelled`.
+    /// - Throws: ``HoldfastError``, with `staleEpoch`, `unknownRegion`, `illegalTransition`, `replayPending`,
+    ///   `needsResync` or `cancelled`.
     @discardableResult
     func switchover(
         to region: RegionID,
@@ -231,4 +190,21 @@ public protocol DeploymentController: Sendable {
         through position: UInt64,
         ifEpoch: UInt64?
     ) async throws(HoldfastError) -> AcknowledgeReceipt
+}
+
+// A requirement cannot have default arguments, so these give generic callers the defaults of the two controllers.
+extension DeploymentController {
+    /// Fails over without reporting progress; see ``demoteAndPromote(_:to:force:ifEpoch:progress:)``.
+    @discardableResult
+    public func demoteAndPromote(_ failed: RegionID, to successor: RegionID? = nil, force: Bool = false, ifEpoch: UInt64?)
+        async throws(HoldfastError) -> Promotion
+    {
+        try await demoteAndPromote(failed, to: successor, force: force, ifEpoch: ifEpoch) { _ in }
+    }
+
+    /// Switches over with the default timeout; see ``switchover(to:ifEpoch:withinMilliseconds:progress:)``.
+    @discardableResult
+    public func switchover(to region: RegionID, ifEpoch: UInt64?) async throws(HoldfastError) -> Promotion {
+        try await switchover(to: region, ifEpoch: ifEpoch, withinMilliseconds: LeadChange.withinMilliseconds) { _ in }
+    }
 }

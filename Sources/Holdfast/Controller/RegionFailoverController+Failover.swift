@@ -142,29 +142,12 @@ extension RegionFailoverController {
 // swift-format-ignore: AllPublicDeclarationsHaveDocumentation
 extension RegionFailoverController: DeploymentController {
     @discardableResult
-    public func demoteAndPromote(_ failed: RegionID, ifEpoch: UInt64? = nil) async throws(HoldfastError) -> Promotion {
-        try await LeadChange(LocalQueues(self)).run(.demoteAndPromote(failed, ifEpoch: ifEpoch))
-    }
-
-    @discardableResult
-    public func demoteAndPromote(
-        _ failed: RegionID,
-        to successor: RegionID,
-        force: Bool = false,
-        ifEpoch: UInt64? = nil
-    ) async throws(HoldfastError) -> Promotion {
-        try await LeadChange(LocalQueues(self)).run(
-            .failover(of: failed, to: successor, force: force, ifEpoch: ifEpoch)
-        )
-    }
-
-    @discardableResult
     public func demoteAndPromote(
         _ failed: RegionID,
         to successor: RegionID? = nil,
         force: Bool = false,
         ifEpoch: UInt64? = nil,
-        progress: @escaping (LeadProgress) -> Void
+        progress: @escaping (LeadProgress) -> Void = { _ in }
     ) async throws(HoldfastError) -> Promotion {
         try await LeadChange(LocalQueues(self), progress: progress).run(
             .failover(of: failed, to: successor, force: force, ifEpoch: ifEpoch)
@@ -179,16 +162,11 @@ extension RegionFailoverController: DeploymentController {
     }
 
     @discardableResult
-    public func switchover(to region: RegionID, ifEpoch: UInt64? = nil) async throws(HoldfastError) -> Promotion {
-        try await LeadChange(LocalQueues(self)).run(.switchover(region, ifEpoch: ifEpoch))
-    }
-
-    @discardableResult
     public func switchover(
         to region: RegionID,
         ifEpoch: UInt64? = nil,
         withinMilliseconds: Int64 = 5000,
-        progress: @escaping (LeadProgress) -> Void
+        progress: @escaping (LeadProgress) -> Void = { _ in }
     ) async throws(HoldfastError) -> Promotion {
         try await LeadChange(LocalQueues(self), progress: progress).run(
             .switchover(region, ifEpoch: ifEpoch),

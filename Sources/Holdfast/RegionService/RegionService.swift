@@ -74,25 +74,14 @@ public final class RegionService: Sendable {
     ///   - controller: The transport to the controller, such as an `HTTPLink`.
     ///   - outbox: Runs statements in the database that has the outbox.
     ///   - logger: Receives a message when the controller or the database fails.
-    public convenience init(
-        _ region: RegionID,
-        regions: [RegionID],
-        controller: some ControllerLink,
-        outbox: @escaping Query,
-        logger: Logger = Logger(label: "holdfast")
-    ) {
-        self.init(region, regions: regions, controller: controller, outbox: outbox, logger: logger, time: SystemTime())
-    }
-
-    /// Creates the service of a region whose controller is in another process, with the clock for its lease and its
-    /// timeouts.
+    ///   - time: The clock for its lease and its timeouts.
     public convenience init(
         _ region: RegionID,
         regions: [RegionID],
         controller: some ControllerLink,
         outbox: @escaping Query,
         logger: Logger = Logger(label: "holdfast"),
-        time: any TimeSource
+        time: any TimeSource = SystemTime()
     ) {
         let relay = OutboxRelay(region, to: regions.filter { $0 != region }, outbox, logger, time: time) {
             try await controller.append($0, to: $1)

@@ -59,18 +59,10 @@ public struct RegionUnavailable: Error, Sendable, Hashable, CustomStringConverti
     /// Whether the region may have refused the request because of its load.
     var isRefusal: Bool { !isUnreachable && (mayBeLimit || retryAfterMilliseconds != nil) }
 
-    /// Creates an error for a region that may be overloaded.
-    public init(_ description: String) { self.description = description }
-
-    /// Creates an error that says whether the region was unreachable, as opposed to possibly overloaded.
-    public init(_ description: String, isUnreachable: Bool) {
+    /// Creates an error; by default, it is one for a region that may be overloaded.
+    public init(_ description: String, isUnreachable: Bool = false, retryAfterMilliseconds: Int64? = nil) {
         self.description = description
         self.isUnreachable = isUnreachable
-    }
-
-    /// Creates an error with the delay that the region requests.
-    public init(_ description: String, retryAfterMilliseconds: Int64?) {
-        self.description = description
         self.retryAfterMilliseconds = retryAfterMilliseconds
     }
 }

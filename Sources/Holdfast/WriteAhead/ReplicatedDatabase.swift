@@ -106,23 +106,14 @@ public final class ReplicatedDatabase: Sendable {
     }
 
     /// Creates the database of a region whose controller is elsewhere, with the results and settings of a ``Backend``.
-    public convenience init(
-        _ region: RegionID,
-        controller: some ControllerLink,
-        backend: Backend,
-        logger: Logger = Logger(label: "holdfast")
-    ) {
-        self.init(region, controller: controller, backend: backend, logger: logger, time: SystemTime())
-    }
-
-    /// Creates the database of a region whose controller is elsewhere, with the clock for its lease, its timeouts and
-    /// the timestamps of its writes.
+    ///
+    /// `time` is the clock for its lease, its timeouts and the timestamps of its writes.
     public init(
         _ region: RegionID,
         controller: some ControllerLink,
         backend: Backend,
         logger: Logger = Logger(label: "holdfast"),
-        time: any TimeSource
+        time: any TimeSource = SystemTime()
     ) {
         self.connection = WALConnection(region, backend, time: time)
         writer = WALWriter(self.connection, controller, logger)

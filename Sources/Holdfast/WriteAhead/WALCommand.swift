@@ -68,9 +68,8 @@ package enum WALCommand: Sendable, Hashable {
         /// The queue position of the batch's last entry, up to which the queue is acknowledged; nil for a probe.
         package var through: FailoverCommand.QueuePlace?
 
-        /// The label `fits` stays, because the compatibility tests compile one recorder against every release.
-        package init(log: UInt64, cursor: DatabaseCursor, fits: Bool, through: FailoverCommand.QueuePlace?) {
-            (self.log, self.cursor, self.matchesLog, self.through) = (log, cursor, fits, through)
+        package init(log: UInt64, cursor: DatabaseCursor, matchesLog: Bool, through: FailoverCommand.QueuePlace?) {
+            (self.log, self.cursor, self.matchesLog, self.through) = (log, cursor, matchesLog, through)
         }
     }
 }

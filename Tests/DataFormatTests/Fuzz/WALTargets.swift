@@ -80,7 +80,7 @@ enum WALTargets {
             fence: 0,
             raisesFence: true
         )
-        let report = WALCommand.Report(log: 2, cursor: cursor, fits: true, through: .init(queue: 1, position: 2))
+        let report = WALCommand.Report(log: 2, cursor: cursor, matchesLog: true, through: .init(queue: 1, position: 2))
         let steps: [WALCommand] = [
             .reset(ifLog: 1, nonce: 2), .append(append, frames), .claimed("eu", log: 2, cursor), .report("eu", report),
             .verify, .compared(findings),

@@ -83,7 +83,7 @@ import Testing
             let claim = #"replicate {"region":"eu","log":2,"replacing":1,"deployment":\#(wal.deployment)}"#
             _ = try await d.eu.database.receive(claim.utf8)
             #expect(try d.eu.sql.run("SELECT CAST(log AS TEXT) FROM holdfast_position") == ["\(wal.id)"])
-            let report = WALCommand.Report(log: wal.id - 1, cursor: DatabaseCursor(), fits: false, through: nil)
+            let report = WALCommand.Report(log: wal.id - 1, cursor: DatabaseCursor(), matchesLog: false, through: nil)
             #expect(try await execute(.report("eu", report), d).events.isEmpty)
         }
     }

@@ -97,12 +97,7 @@ final class Restorer: @unchecked Sendable {
     private func copyForRollback(_ backup: Backup) async throws -> (path: String, last: FailoverMachine) {
         while true {
             let (path, epoch) = (newPath(), await newestState().epoch)
-            // The epoch may be omitted if it has not changed, and only in the first rollback to a backup.
-            if epoch == backup.epoch, cluster.rollbacks.last?.lowerBound != backup.began, Bool.random() {
-                try RaftPlug.copyForRollback(backup.path, to: path)
-            } else {
-                try RaftPlug.copyForRollback(backup.path, to: path, epochSeen: epoch)
-            }
+            try RaftPlug.copyForRollback(backup.path, to: path, epochSeen: epoch)
             let (copiedAt, last) = (now, await newestState())
             if last.epoch == epoch, last.leases.closing == nil, now - copiedAt < 1000 { return (path, last) }
             unlink(path)

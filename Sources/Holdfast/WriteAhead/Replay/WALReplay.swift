@@ -184,7 +184,7 @@ struct WALReplay {
             }
         }
         guard isNews || isAhead else { return }
-        let report = WALCommand.Report(log: wal.id, cursor: cursor, fits: response.matchesLog, through: through)
+        let report = WALCommand.Report(log: wal.id, cursor: cursor, matchesLog: response.matchesLog, through: through)
         try await queues.commit(.wal(.report(region, report)))
     }
 }

@@ -68,9 +68,6 @@ public final class Replica: Sendable {
     let source: Source
     /// The state machine.
     public let stateMachine: FailoverStateMachine
-    /// The former name of ``stateMachine``.
-    @available(*, deprecated, renamed: "stateMachine")
-    public var machine: FailoverStateMachine { stateMachine }
     /// The options with which the replica was created.
     public let options: ReplicaOptions
     let clock: LogClock

@@ -72,7 +72,7 @@ extension WALCommand {
             let report = Report(
                 log: try reader.number(UInt64.self, "log"),
                 cursor: try reader.cursor(),
-                fits: try reader.flag("fits"),
+                matchesLog: try reader.flag("fits"),
                 through: try reader.flag("through") ? try reader.place() : nil
             )
             self = .report(region, report)

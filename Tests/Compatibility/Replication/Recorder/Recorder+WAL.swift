@@ -23,7 +23,7 @@ extension Recorder {
         report.lastPass = .init(finished: now, rows: 30, missed: ["eu"])
         try await run(.wal(.compared(report)))
         let behind = DatabaseCursor(deployment: 9, log: log, position: WALPosition(index: 2, tag: 3))
-        try await run(.wal(.report("ap", .init(log: log, cursor: behind, fits: false, through: nil))))
+        try await run(.wal(.report("ap", .init(log: log, cursor: behind, matchesLog: false, through: nil))))
         try await run(.wal(.reset(ifLog: log, nonce: 12)))
         try await run(.wal(.skip("ap")))
         try await run(.wal(.stop))
@@ -56,6 +56,6 @@ extension Recorder {
 
     func reportDelivery(to region: RegionID, log: UInt64) async throws {
         let cursor = DatabaseCursor(deployment: 9, log: log, position: Self.next)
-        try await run(.wal(.report(region, .init(log: log, cursor: cursor, fits: true, through: head(of: region)))))
+        try await run(.wal(.report(region, .init(log: log, cursor: cursor, matchesLog: true, through: head(of: region)))))
     }
 }
