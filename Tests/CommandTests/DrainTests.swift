@@ -28,8 +28,8 @@ import Testing
     @Test("drain prints each entry that it takes exactly once, in every format", arguments: ["jsonl", "json", "table"])
     func all(format: String) throws {
         let store = try store(300)
-        #expect(try store.run("drain", "--region", "eu", "--max", "0").status == 64)
-        let first = try store.run("drain", "--region", "eu", "--max", "100", "--format", format)
+        #expect(try store.run("drain", "--region", "eu", "--limit", "0").status == 64)
+        let first = try store.run("drain", "--region", "eu", "--limit", "100", "--format", format)
         #expect(first.status == 0 && first.errorOutput.isEmpty, "\(first.errorOutput)")
         #expect(first.lines.count == (format == "table" ? 101 : 100))
         #expect(try queued(store) == Array(101...300))

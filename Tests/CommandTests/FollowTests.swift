@@ -13,7 +13,7 @@ import Testing
         let command = "cat; (sh -c 'read word <\(go); echo logged >&2'; echo $? >\(status)) &"
         let outcome =
             follows
-            ? try store.run("region follow", "--count", "1", "--exec", command)
+            ? try store.run("region follow", "--limit", "1", "--exec", command)
             : try store.run("replay", "--region", "eu", "--once", "--exec", command)
         #expect(outcome.status == 0, "\(outcome.errorOutput)")
         try await beside { try FileHandle(forWritingTo: URL(fileURLWithPath: go)).write(contentsOf: Data("go\n".utf8)) }

@@ -51,7 +51,7 @@ import Testing
         let (service, file) = (try Service(opening: store.path), store.directory.appending("leads"))
         let command = "echo $HOLDFAST_PRIMARY $HOLDFAST_EPOCH >>'\(file)'; [ $(wc -l <'\(file)') != 2 ]"
         let (tool, output) = (
-            Tool.process(["region", "follow", store.path, "--exec", command, "--count", "2"]), Pipe()
+            Tool.process(["region", "follow", store.path, "--exec", command, "--limit", "2"]), Pipe()
         )
         (tool.standardOutput, tool.standardError) = (output, Pipe())
         try tool.run()

@@ -90,7 +90,7 @@ private struct StandingDump {
     @Test("a dump fails if entries were drained before it read them") func drained() throws {
         let store = try heldUp()
         let dump = try StandingDump(store)
-        try store.run("drain", "--region", "eu", "--max", "4")
+        try store.run("drain", "--region", "eu", "--limit", "4")
         #expect(try isRefused(dump, "drained"))
     }
 
@@ -107,7 +107,7 @@ private struct StandingDump {
         let store = try heldUp()
         let dump = try StandingDump(store)
         // The dump blocks in `ap`, so only `eu` is unread.
-        try store.run("drain", "--region", "ap", "--max", "1")
+        try store.run("drain", "--region", "ap", "--limit", "1")
         try store.run("append", "--region", "us", input: ToolStore.lines(1...5))
         let (status, output, errorOutput) = try dump.end()
         try #require(status == 0, "\(errorOutput)")

@@ -30,7 +30,7 @@ import Testing
         }
         try #require(places > 0)
         try bytes.write(to: file)
-        try store.run("drain", "--region", "eu", "--max", "1")
+        try store.run("drain", "--region", "eu", "--limit", "1")
         return store
     }
 

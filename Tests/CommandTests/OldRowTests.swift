@@ -39,7 +39,7 @@ import Testing
         #expect(got.status == 65 && got.errorOutput.contains("position 4"), "\(got.errorOutput)")
         #expect(try store.run("get", "--region", "eu", "--position", "2").status == 0)
         #expect(try store.run("records", "--region", "ap").status == 0)
-        let watched = try store.run("queues", "--watch", "--count", "1", "--format", "table")
+        let watched = try store.run("queues", "--watch", "--limit", "1", "--format", "table")
         #expect(watched.output.contains("damaged"), "\(watched.output) \(watched.errorOutput)")
     }
 }

@@ -131,7 +131,7 @@ import Testing
         // On a busy machine the service can answer too late for one reading.
         while !lines.contains(where: { $0.contains("error=") }) {
             try Task.checkCancellation()
-            lines = try await Tool.runBeside(["queues", store.path, "--watch", "--count", "1"]).lines
+            lines = try await Tool.runBeside(["queues", store.path, "--watch", "--limit", "1"]).lines
         }
         #expect(lines.map { $0.contains(" eu ") } == lines.map { $0.contains("no route") && !$0.contains("\u{1B}") })
         replay.shutDown()

@@ -33,7 +33,7 @@ import Testing
         try store.run("append", "--region", "eu", input: ToolStore.lines(41...60))
         try store.run("append", "--region", "ap", input: ToolStore.lines(1...30))
         try store.run("ack", "--region", "eu", "--through", "35")
-        try store.run("drain", "--region", "ap", "--max", "4")
+        try store.run("drain", "--region", "ap", "--limit", "4")
         return store
     }
 

@@ -18,9 +18,7 @@ import Testing
     func help(path: [String]) throws {
         let help = try Tool.run(path + ["--help"])
         #expect(help.status == 0 && help.lines.filter { $0.count > 80 } == [])
-        #expect(
-            help.lines.filter { line in ["--max", "--count", "<region>"].contains { line.hasPrefix("  \($0) ") } } == []
-        )
+        #expect(help.lines.filter { $0.hasPrefix("  <region> ") } == [])
         if help.output.contains("--values <values>"), ["get", "dump", "drain", "replay", "export"].contains(path.last) {
             #expect(!help.output.contains("len-hash"))
         }
@@ -32,8 +30,6 @@ import Testing
             ("region status S eu", "region status S --region eu"),
             ("region replay S eu", "region replay --region eu S"),
             ("region resume S eu", "region resume S --region eu"),
-            ("region follow S --count 1", "region follow S --limit 1"),
-            ("drain S --region eu --max 2", "drain S --region eu --limit 2"),
         ])
     )
     func aliases(old: String, new: String) throws {

@@ -48,7 +48,7 @@ struct SubcommandUse: Sendable {
             "lost STORE", "dump STORE --entries-only", "history STORE", "snapshot STORE", "check STORE",
             "dlq list STORE", "dlq show STORE --region eu --position 7", "dlq export STORE",
             "region status STORE", "region plan STORE", "region limits STORE", "region replay STORE eu", "version",
-            "region lease STORE", "region follow STORE --count 1", "diff STORE EQUAL", "stats STORE --kind delete",
+            "region lease STORE", "region follow STORE --limit 1", "diff STORE EQUAL", "stats STORE --kind delete",
 
         ].map { SubcommandUse(command: $0, kind: .reads) }
         + [
@@ -129,7 +129,7 @@ extension SubcommandUse {
             guard facts["eu entry 12"] != nil else { throw Refusal(status: 1) }
             facts.removeEntries(11...12, of: "eu")
         },
-        changes("drain STORE --region ap --max 2") { $0.removeEntries(4...5, of: "ap") },
+        changes("drain STORE --region ap --limit 2") { $0.removeEntries(4...5, of: "ap") },
         changes("drop STORE --region eu --key k14 --yes", needsRoom: true) { facts throws(Refusal) in
             guard facts["eu entry 14"] != nil else { throw Refusal(status: 66) }
             facts["eu entry 14"] = nil

@@ -13,7 +13,7 @@ import Testing
     @Test("without a terminal, queues --watch prints one line for each region at each read") func lines() throws {
         let store = try ToolStore()
         try store.run("append", "--region", "eu", input: ToolStore.lines(1...300))
-        let outcome = try store.run("queues", "--watch", "--count", "3", "--interval", "100ms")
+        let outcome = try store.run("queues", "--watch", "--limit", "3", "--interval", "100ms")
         #expect(outcome.status == 0)
         #expect(outcome.lines.count == 9)
         let eu = outcome.lines.filter { $0.contains(" eu entries=300 ") }
@@ -36,7 +36,7 @@ import Testing
         }
         try write(1...50)
         let watcher = Tool.process(
-            ["queues", store.path, "--watch", "--interval", "100ms", "--format", "jsonl", "--count", "10000"]
+            ["queues", store.path, "--watch", "--interval", "100ms", "--format", "jsonl", "--limit", "10000"]
         )
         let output = Pipe()
         watcher.standardOutput = output
@@ -93,15 +93,15 @@ import Testing
     @Test(
         "queues refuses invalid options for watching",
         arguments: [
-            ["--watch", "--interval", "1ms"], ["--watch", "--interval", "soon"], ["--watch", "--count", "0"],
-            ["--watch", "--format", "json"], ["--count", "1"],
+            ["--watch", "--interval", "1ms"], ["--watch", "--interval", "soon"], ["--watch", "--limit", "0"],
+            ["--watch", "--format", "json"], ["--limit", "1"],
         ]
     )
     func refusals(options: [String]) throws {
         let store = try ToolStore()
         #expect(try Tool.run(["queues", store.path] + options).status == 64)
         let missing = store.directory.appending("nope")
-        #expect(try Tool.run(["queues", missing, "--watch", "--count", "1"]).status == 66)
+        #expect(try Tool.run(["queues", missing, "--watch", "--limit", "1"]).status == 66)
     }
 
     struct Ending: Decodable {
@@ -138,7 +138,7 @@ import Testing
         let store = try ToolStore()
         try store.run("append", "--region", "eu", input: ToolStore.lines(1...30))
         try store.run("region pause", "eu")
-        let ending = try watch(action, store, action == "none" ? ["--count", "1"] : [])
+        let ending = try watch(action, store, action == "none" ? ["--limit", "1"] : [])
         #expect(ending.signal == signal && ending.status == 0)
         #expect(ending.restored)
         #expect(ending.stopped == (action == "stop"))
@@ -158,7 +158,7 @@ import Testing
     @Test("queues --watch sends no escape codes to a terminal that does not support them", .needsPython) func dumb()
         throws
     {
-        let ending = try watch("none", try ToolStore(), ["--count", "2", "--interval", "100ms"], term: "dumb")
+        let ending = try watch("none", try ToolStore(), ["--limit", "2", "--interval", "100ms"], term: "dumb")
         #expect(!(ending.first + ending.rest).contains("\u{1B}"))
         #expect((ending.first + ending.rest).contains(" eu entries=0 "))
     }

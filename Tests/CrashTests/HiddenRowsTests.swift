@@ -24,7 +24,7 @@ import Testing
             switch self {
             case .deadLetter:
                 [
-                    ["queues"], ["dlq list"], ["dlq export", "--region", "eu", "--all"], ["dump"],
+                    ["queues"], ["dlq list"], ["dlq export", "--region", "eu"], ["dump"],
                     ["check", "--level", "quick"],
                 ]
             case .region:

@@ -69,7 +69,7 @@ struct RotSubject {
         }
         if let letter = replayed.first(where: { $0.hasPrefix("dead ") })?.split(separator: " ").map(String.init) {
             others.append(["dlq show", "--region", letter[1], "--position", letter[2]])
-            others.append(["dlq export", "--region", letter[1], "--all"])
+            others.append(["dlq export", "--region", letter[1]])
         }
         let image = try write()
         for subcommand in subcommands + others {

@@ -30,7 +30,7 @@ import Testing
         #expect(try await run("region pause R1 ap --reason moved").contains(#""pauseReason":"moved""#))
         #expect(try await run("region status R1 ap").contains(#""paused":true"#))
         try await run("ack R1 --region eu --through 2")
-        #expect(try await run("drain R1 --region eu --max 3").count { $0 == "\n" } == 3)
+        #expect(try await run("drain R1 --region eu --limit 3").count { $0 == "\n" } == 3)
         try await run("region limits R1 ap --entries 4 --overflow dropOldest --yes")
         try await run("replay R1 --region eu --once --exec cat")
         try await run("clock accept R1", status: 1)

@@ -47,12 +47,9 @@ struct DeadLetterQueue: ParsableCommand {
         @OptionGroup(title: "Filters") var filter: EntryFilter
         @Option(help: "The maximum number of dead letters to print, across all regions.")
         var limit: Int?
-        @Flag(help: .hidden)
-        var all = false
 
         func validate() throws {
             try checkLimit(limit)
-            if all { try filter.checkGiven(all: all, "dead letters") }
             guard regions.names.count == 1 || filter.positions.isEmpty else {
                 throw ValidationError("--position needs exactly one --region.")
             }

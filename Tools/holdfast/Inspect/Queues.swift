@@ -42,14 +42,11 @@ struct Queues: ParsableCommand {
     var interval: DurationArgument?
     @Option(help: "With --watch: stop after this number of samples.")
     var limit: Int?
-    @Option(help: .hidden)
-    var count: Int?
     @Option(help: "Use colours: auto (on a terminal, unless NO_COLOR is set), always or never.")
     var color = ColorChoice.auto
 
     func validate() throws {
         try checkLimit(limit)
-        try checkLimit(count, "--count")
         if let interval, !(100...86_400_000).contains(interval.milliseconds) {
             throw ValidationError("--interval must be 100ms to 24h.")
         }
@@ -60,7 +57,6 @@ struct Queues: ParsableCommand {
             return
         }
         if limit != nil { throw ValidationError("--limit needs --watch.") }
-        if count != nil { throw ValidationError("--count needs --watch.") }
         if interval != nil { throw ValidationError("--interval needs --watch.") }
     }
 
@@ -72,7 +68,7 @@ struct Queues: ParsableCommand {
                 regions: regions,
                 isJSON: format.format == .jsonl,
                 intervalMilliseconds: Int64(interval?.milliseconds ?? 1000),
-                count: limit ?? count,
+                count: limit,
                 style: Style(color)
             ).run()
         }

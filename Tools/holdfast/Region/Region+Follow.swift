@@ -35,17 +35,12 @@ extension Region {
         var exec: String?
         @Option(help: "Exit after reporting this many primaries, including the initial one.")
         var limit: Int?
-        @Option(help: .hidden)
-        var count: Int?
         @OptionGroup var format: FormatOption
 
-        func validate() throws {
-            try checkLimit(limit)
-            try checkLimit(count, "--count")
-        }
+        func validate() throws { try checkLimit(limit) }
 
         func run() async throws {
-            var (lead, followed, left) = (try Self.lead(in: path.openReader()), Lead?.none, limit ?? count ?? .max)
+            var (lead, followed, left) = (try Self.lead(in: path.openReader()), Lead?.none, limit ?? .max)
             var service = ServiceState(isExpected: StoreLocation(path.given).isReplica || RemoteNode.isURL(path.given))
             while true {
                 if lead != followed, await runHook(lead) {

@@ -35,8 +35,6 @@ struct Drain: AsyncParsableCommand {
     var region: RegionID
     @Option(help: "The maximum number of entries to remove (default: all).")
     var limit: UInt64?
-    @Option(help: .hidden)
-    var max: UInt64?
     @Option(help: "How values are printed.")
     var values = ByteForm.base64
     @Flag(help: "Remove the entries even if the output is a terminal or another device, which does not keep them.")
@@ -50,7 +48,6 @@ struct Drain: AsyncParsableCommand {
     func validate() throws {
         try values.check("drain")
         try checkLimit(limit)
-        try checkLimit(max, "--max")
     }
 
     func run() async throws {
@@ -68,7 +65,7 @@ struct Drain: AsyncParsableCommand {
         try await argument.withStore { store in
             let queue = try await store.statistics(of: region)
             signals.begin(queued: queue.entries)
-            var (left, lost) = (limit ?? max ?? .max, queue.lost)
+            var (left, lost) = (limit ?? .max, queue.lost)
             while left > 0, !signals.hasCome {
                 let most = Int(min(left, Self.stepEntriesMax))
                 var step = try await store.head(
@@ -81,7 +78,7 @@ struct Drain: AsyncParsableCommand {
                 guard !step.entries.isEmpty else { break }
                 try await drainBatch(&step, store: store, printer: printer, output: output, signals: signals)
                 left -= UInt64(step.entries.count)
-                StoreProgress.report(.remove, signals.account.entries, of: min(queue.entries, limit ?? max ?? .max))
+                StoreProgress.report(.remove, signals.account.entries, of: min(queue.entries, limit ?? .max))
             }
             try printer.end(empty: "The queue is empty.")
         }

@@ -132,7 +132,7 @@ struct EntrySelection: Equatable {
     }
 }
 
-/// Throws a usage error if `limit` is below 1; `name` is the option's name, for the message.
-func checkLimit(_ limit: (some BinaryInteger)?, _ name: String = "--limit") throws {
-    if let limit, limit < 1 { throw ValidationError("\(name) must be at least 1.") }
+/// Throws a usage error if `limit` is below 1.
+func checkLimit(_ limit: (some BinaryInteger)?) throws {
+    if let limit, limit < 1 { throw ValidationError("--limit must be at least 1.") }
 }
