@@ -135,16 +135,12 @@ import Testing
         #expect(identities[0][2].origin != identities[1][2].origin)
     }
 
-    @Test("a store stays valid after more jumps than it remembers, and older programs refuse it")
+    @Test("a store stays valid after more jumps than it remembers")
     func manyJumps() async throws {
         let directory = try TemporaryDirectory()
         let machine = try await FailoverStateMachine.open(at: directory.path, cluster: [7], options: .testing())
-        func hasFeature() async throws -> Bool {
-            try await machine.store.read { $0.superblock.incompatibleFeatures & Superblock.numberingFeature != 0 }
-        }
         var log = Log()
         _ = try await machine.apply(log.entries)
-        #expect(try await hasFeature())
         for minute in 0...Int64(StoreLimits.seenRangesMax) { log.write(at: 60_000 * minute) }
         _ = try await machine.apply(Array(log.entries.dropFirst(3)))
         await machine.close()

@@ -29,11 +29,6 @@ package struct LostRow: Sendable, Hashable {
         package var name: String { String(describing: self) }
     }
 
-    /// The feature bits that a store with this row must have.
-    package var features: UInt64 {
-        (isRemoval ? Superblock.removalFeature : 0) | (reason == .moved ? Superblock.movedGapFeature : 0)
-    }
-
     package var reason: Reason
     package var at: Timestamp
     /// How many entries in the range this row accounts for.

@@ -56,9 +56,6 @@ package struct RegionRow: Sendable, Hashable {
         headPosition = startPosition
     }
 
-    /// The feature bits that a store with this row must have.
-    package var features: UInt64 { startPosition > 1 ? Superblock.startPositionFeature : 0 }
-
     /// Whether accepted = queued + acknowledged + drained + dropped + dead + lost.
     package var isBalanced: Bool {
         let gone = [counters.acknowledged, counters.drained, counters.dropped, counters.dead, counters.lost]

@@ -14,7 +14,7 @@ package struct Superblock: Sendable, Hashable {
     /// The version of the format; newer versions are refused.
     package var version: UInt32 = Self.currentVersion
     /// The bit set of features that a program must support to open the store; ``journalFeature`` is added on encoding.
-    package var incompatibleFeatures: UInt64 = 0
+    package var incompatibleFeatures = Self.constantFeatures
     /// The bit set of features that a program must support to write to the store, but not to read it.
     package var readCompatibleFeatures: UInt64 = 0
     package var store: StoreID
@@ -51,19 +51,14 @@ package struct Superblock: Sendable, Hashable {
     package static let leaseFeature: UInt64 = 2
     /// The feature bit of write-ahead replication: a program that ignored it could bypass the log.
     package static let walFeature: UInt64 = 4
-    /// The feature bit of a store in which an operator removed entries: older programs would report the gaps as damage.
-    package static let removalFeature: UInt64 = 8
     /// The feature bit of a restored store that awaits its primary: older programs would grant the wrong region a lease.
     package static let awaitedPrimaryFeature: UInt64 = 16
-    /// The feature bit of a store in which a move left gaps: older programs would report their rows as damage.
-    package static let movedGapFeature: UInt64 = 32
-    /// The feature bit of a store in which a queue starts above position 1: older programs cannot decode its row.
-    package static let startPositionFeature: UInt64 = 64
-    /// The feature bit of a replica with a ``Numbering``: older programs cannot decode the row that has it.
-    package static let numberingFeature: UInt64 = 128
+    /// The feature bits that are always written, although a store may not use the features.
+    ///
+    /// They stand for gaps from removals (8) and from moves (32), start positions (64) and the ``Numbering`` (128).
+    package static let constantFeatures: UInt64 = 8 | 32 | 64 | 128
     package static let knownIncompatibleFeatures =
-        journalFeature | leaseFeature | walFeature | removalFeature | awaitedPrimaryFeature | movedGapFeature
-        | startPositionFeature | numberingFeature
+        journalFeature | leaseFeature | walFeature | awaitedPrimaryFeature | constantFeatures
     package static let knownReadCompatibleFeatures: UInt64 = 0
 
     package init(store: StoreID, created: Timestamp) {
@@ -102,7 +97,8 @@ package struct Superblock: Sendable, Hashable {
     package func encoded() -> [(Name, [UInt8])] {
         var format: [UInt8] = []
         format.append(bigEndian: version)
-        format.append(bigEndian: incompatibleFeatures | (journal?.id == nil ? 0 : Self.journalFeature))
+        let journalBit = journal?.id == nil ? 0 : Self.journalFeature
+        format.append(bigEndian: incompatibleFeatures | Self.constantFeatures | journalBit)
         format.append(bigEndian: readCompatibleFeatures)
         var identity: [UInt8] = []
         identity.append(bigEndian: store.high)

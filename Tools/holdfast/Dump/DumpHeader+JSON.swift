@@ -8,7 +8,7 @@ import HoldfastTextFormats
 extension DumpHeader {
     /// The maximum number of one queue's anchors in a line.
     private static let anchorsPerLine = 1024
-    /// The version of a dump with further lines of anchors, or with a start position; releases up to 1.1.0 refuse it.
+    /// Version 1 has neither further lines of anchors nor start positions.
     private static let newestVersion: UInt64 = 2
 
     /// The first line of a dump, followed by lines with the anchors that do not fit into it.
@@ -29,9 +29,8 @@ extension DumpHeader {
                 continued.append(.object([name, part(from: start)]))
             }
         }
-        let isReadableByAll = continued.isEmpty && regionRows.values.allSatisfy { $0.startPosition == 1 }
         let first = JSON.object([
-            ("dump", "holdfast".json), ("version", (isReadableByAll ? 1 : Self.newestVersion).json),
+            ("dump", "holdfast".json), ("version", Self.newestVersion.json),
             ("formatVersion", UInt64(Superblock.currentVersion).json), ("storeUUID", store.description.json),
             ("createdMs", created.json), ("regions", queues.json),
         ])

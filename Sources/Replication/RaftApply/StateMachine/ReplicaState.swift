@@ -69,7 +69,6 @@ struct ReplicaState: Sendable {
     mutating func store(_ transaction: inout StoreTransaction) throws(HoldfastError) {
         try transaction.flushAllSingleWrites()
         try sessions.store(&transaction)
-        if applied.numbering != nil { transaction.requireNumberingFeature() }
         (applied.sum, applied.stagedBytes) = (sessions.sum, sessions.stagedBytes)
         try transaction.put(applied.encoded(), key: RaftRows.appliedKey, in: .raft)
         (failover, queueBytes) = (transaction.failover, transaction.queueBytes)

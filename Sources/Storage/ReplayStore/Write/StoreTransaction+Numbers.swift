@@ -115,13 +115,6 @@ extension StoreTransaction {
         }
         return highest
     }
-
-    /// Makes older programs refuse the store, which now has a `Numbering`.
-    package mutating func requireNumberingFeature() {
-        guard core.superblock.incompatibleFeatures & Superblock.numberingFeature == 0 else { return }
-        core.superblock.incompatibleFeatures |= Superblock.numberingFeature
-        core.running.superblockChanged = true
-    }
 }
 
 extension HoldfastError {

@@ -77,7 +77,6 @@ extension StoreTransaction {
         core.superblock.nextQueue = number + 1
         var row = RegionRow(number: number, startPosition: startPosition)
         row.limits = limits
-        core.superblock.incompatibleFeatures |= row.features
         core.running.superblockChanged = true
         let queue = QueueState(region, row)
         core.queues[region] = queue

@@ -107,10 +107,6 @@ extension StoreTransaction {
                 key: Key.lost(queue.region, queue: queue.row.number, first: first, last: last),
                 in: .lost
             )
-            if row.features & ~core.superblock.incompatibleFeatures != 0 {
-                core.superblock.incompatibleFeatures |= row.features
-                core.running.superblockChanged = true
-            }
         }
         if action == .park {
             try park(cut.entries, of: queue, by: step.intent.cause, now: now)

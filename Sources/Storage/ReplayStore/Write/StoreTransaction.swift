@@ -251,7 +251,9 @@ package struct StoreTransaction: RowReader, ~Copyable {
         FaultPoint.reach(.regionRows)
         try storeDeduplicationRows()
         FaultPoint.reach(.seenRows)
-        if core.running.superblockChanged {
+        // An old store may lack some of the constant feature bits.
+        if core.running.superblockChanged || ~core.superblock.incompatibleFeatures & Superblock.constantFeatures != 0 {
+            core.superblock.incompatibleFeatures |= Superblock.constantFeatures
             for (name, fields) in core.superblock.encoded() {
                 try put(fields, key: Key.text(name.rawValue), in: .superblock)
             }

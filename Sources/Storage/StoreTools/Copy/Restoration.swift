@@ -61,10 +61,7 @@ package struct Restoration: Sendable, Hashable {
         (superblock.store, superblock.backedUp) = (identity, nil)
         // The index belongs to the source's log.
         superblock.processedIndex = 0
-        // The copy omits the numbering. Several clusters can start from it, and each must choose its own nonce.
-        superblock.incompatibleFeatures &= ~Superblock.numberingFeature
         if let source = try view.deployment() { superblock.setFeatures(for: try failoverState(from: source).leases) }
-        if positionGap != nil { superblock.incompatibleFeatures |= Superblock.startPositionFeature }
         if let log {
             superblock.mode = .replicated(cluster: log.cluster)
             superblock.clock = log.clock

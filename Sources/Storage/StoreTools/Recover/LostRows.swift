@@ -35,9 +35,6 @@ struct LostRows: Sequence {
     func makeIterator() -> FlattenSequence<[[Element]]>.Iterator {
         buckets.sorted { $0.key < $1.key }.map(\.value).joined().makeIterator()
     }
-
-    /// The feature bits that the rows require.
-    var features: UInt64 { reduce(0) { $0 | $1.row.features } }
 }
 
 extension StoreLoader {

@@ -42,9 +42,6 @@ struct QueueRecovery {
         result.isNameUnknown = recovery.unnamed.contains { $0.region == region && $0.number == number }
     }
 
-    /// The feature bits that the written rows require.
-    var features: UInt64 { ledger.rows.features }
-
     mutating func write() throws(HoldfastError) {
         try copyWrites()
         try updateRegionRow()

@@ -172,7 +172,6 @@ struct Recovery {
             var queue = QueueRecovery(region, queue: number, of: self, into: loader)
             try queue.write()
             results.append(queue.result)
-            superblock.incompatibleFeatures |= queue.features
             FaultPoint.reach(.recoverQueue)
         }
         // Keep the lost ranges of removed queues, including earlier queues of a region that now has a new one.

@@ -175,11 +175,6 @@ struct SalvagedRows {
         if new.backedUp == nil, hasDamagedBackupRow { new.backedUp = now }
         let features = superblock[.format].flatMap { try? Superblock.format(decoding: $0).1 } ?? 0
         new.hasWAL = features & Superblock.walFeature != 0 || controller[WALState.key] != nil
-        if Self.applied(raft[RaftRows.appliedKey] ?? [])?.numbering != nil {
-            new.incompatibleFeatures |= Superblock.numberingFeature
-        }
-        for rows in lost.values { new.incompatibleFeatures |= rows.features }
-        for row in regions.values { new.incompatibleFeatures |= row.features }
         return new
     }
 
