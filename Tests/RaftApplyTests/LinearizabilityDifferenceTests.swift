@@ -7,7 +7,7 @@ import Testing
 
 /// Tries each order of all operations, with and without those of unknown outcome.
 struct PlainChecker<State: Sendable, Call: Hashable & Sendable, Outcome: Hashable & Sendable>: Sendable {
-    typealias Entry = HoldfastTesting.Operation<Call, Outcome>
+    typealias Entry = TestSupport.Operation<Call, Outcome>
 
     /// All states in which an object may be after a call that took effect or was refused; none if the outcome is
     /// impossible.
@@ -76,9 +76,9 @@ struct LinearizabilityDifferenceTests {
     }
 
     private static func spoil<Call: Hashable, Outcome: Hashable>(
-        _ history: [HoldfastTesting.Operation<Call, Outcome>],
+        _ history: [TestSupport.Operation<Call, Outcome>],
         _ random: inout SplitMix64
-    ) -> [HoldfastTesting.Operation<Call, Outcome>] {
+    ) -> [TestSupport.Operation<Call, Outcome>] {
         var history = history
         for _ in 0..<Int.random(in: 0...2, using: &random) {
             let index = Int.random(in: 0..<history.count, using: &random)
@@ -89,7 +89,7 @@ struct LinearizabilityDifferenceTests {
             let outcome = takesOutcome ? outcomes.randomElement(using: &random) ?? entry.outcome : entry.outcome
             let times = takesOutcome ? entry : history[other]
             let isRequired = outcome != nil && (times.returned != nil || Bool.random(using: &random))
-            history[index] = HoldfastTesting.Operation(
+            history[index] = TestSupport.Operation(
                 client: entry.client,
                 call: entry.call,
                 outcome: isRequired ? outcome : nil,

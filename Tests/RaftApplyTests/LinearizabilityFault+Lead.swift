@@ -1,6 +1,7 @@
 import HoldfastTesting
 import RegionFailover
 import ReplayStore
+import TestSupport
 
 extension LinearizabilityFault {
     /// Errors in the acting primary and its epoch.

@@ -2,9 +2,10 @@ import HoldfastTesting
 import RegionFailover
 import ReplayFormat
 import ReplayStore
+import TestSupport
 
-typealias QueueOperation = HoldfastTesting.Operation<QueueModel.Call, QueueModel.Outcome>
-typealias LeadOperation = HoldfastTesting.Operation<LeadModel.Call, LeadModel.Outcome>
+typealias QueueOperation = TestSupport.Operation<QueueModel.Call, QueueModel.Outcome>
+typealias LeadOperation = TestSupport.Operation<LeadModel.Call, LeadModel.Outcome>
 
 /// A queue in the simplest possible form, with which ``QueueModel`` is compared.
 struct PlainQueue: Hashable {

@@ -4,6 +4,7 @@ import HoldfastTesting
 import RaftApply
 import RegionFailover
 import ReplayStore
+import TestSupport
 
 /// The mistakes that a state machine can have; each was made in a real one.
 enum Defect: String, CaseIterable, Sendable {

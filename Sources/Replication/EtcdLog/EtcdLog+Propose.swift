@@ -14,7 +14,7 @@ extension EtcdLog {
     /// index, and the state machine deduplicates it.
     ///
     /// - Parameters:
-    ///   - command: At most `ReplicationLimits/commandBytesMax` bytes.
+    ///   - command: At most 1 MiB.
     ///   - id: The command's identity; a retry uses the same one.
     ///   - leadership: If given, the transaction also checks that this leadership is still held.
     /// - Returns: The entry's index, which is the etcd revision at which it was written.

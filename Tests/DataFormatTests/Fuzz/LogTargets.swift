@@ -6,6 +6,7 @@ import RaftApply
 import RegionFailover
 import ReplayFormat
 import ReplayStore
+import TestSupport
 
 /// The decoders of a replicated log: the envelope, the commands, their outcomes, and a replica's rows.
 enum LogTargets {

@@ -6,6 +6,7 @@ import RegionFailover
 import ReplayFormat
 import ReplayStore
 import Synchronization
+import TestSupport
 
 /// The calls of all clients, and their answers.
 final class History: Sendable {

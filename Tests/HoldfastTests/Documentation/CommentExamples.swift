@@ -221,28 +221,12 @@ enum CommentExamples {
         // end example
     }
 
-    static func stateMachineConformance() async throws {
-        // begin example
-        let conformance = StateMachineConformance(FailoverConformanceCommands()) { path in
-            try await FailoverStateMachine.open(at: path, cluster: Array("test".utf8))
-        }
-        for test in conformance.cases { try await test.run() }
-        // end example
-    }
-
     static func connectionConformance(
         scratchDatabase: String,
         makeBackend: @escaping @Sendable (String) throws -> ReplicatedDatabase.Backend
     ) async throws {
         // begin example
         for test in ConnectionConformance({ try makeBackend(scratchDatabase) }).cases { try await test.run() }
-        // end example
-    }
-
-    static func linearizability(of history: [HoldfastTesting.Operation<QueueModel.Call, QueueModel.Outcome>]) {
-        // begin example
-        let checker = LinearizabilityChecker(QueueModel())
-        print(checker.check(history).verdict)  // linearizable, or the partition that has no order
         // end example
     }
 

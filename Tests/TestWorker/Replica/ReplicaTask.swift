@@ -6,6 +6,7 @@ import RaftApply
 import RegionFailover
 import ReplayFormat
 import ReplayStore
+import TestSupport
 
 /// The subcommands that change a replica's state.
 enum ReplicaTask {

@@ -8,7 +8,7 @@ public struct LogEntry: Sendable, Hashable {
     ///
     /// The term is stored with the applied index. It affects no decision and no digest.
     public var term: UInt64
-    /// The command, as ``CommandEnvelope`` encodes it.
+    /// The bytes of the command, as they were proposed.
     public var command: [UInt8]
 
     /// Creates an entry.

@@ -14,7 +14,7 @@ public protocol ConsensusEngine: Sendable {
     /// machine prevents a second execution.
     ///
     /// - Parameters:
-    ///   - command: At most ``ReplicationLimits/commandBytesMax`` bytes.
+    ///   - command: At most 1 MiB.
     ///   - id: The command's identity; a retry uses the same one.
     ///   - leadership: If given, the command is appended only while this leadership is held.
     /// - Returns: The command's index.
@@ -149,27 +149,27 @@ public struct Leadership: Sendable, Hashable {
 }
 
 /// The limits of replication.
-public enum ReplicationLimits {
+package enum ReplicationLimits {
     /// The maximum size of a log entry: 1 MiB.
-    public static let commandBytesMax = 1 << 20
+    package static let commandBytesMax = 1 << 20
     /// The maximum number of outcomes that are cached for one session: 1,024.
-    public static let sessionWindow: UInt64 = 1024
+    package static let sessionWindow: UInt64 = 1024
     /// The maximum number of sessions: 1,024.
     ///
     /// Opening one more evicts the least recently used session.
-    public static let sessionsMax = 1024
+    package static let sessionsMax = 1024
     /// The maximum total size of the parts that replicas store while they await the rest of split commands: 256 MiB.
-    public static let stagedBytesMax = 256 << 20
+    package static let stagedBytesMax = 256 << 20
     /// The maximum number of state digests that a replica keeps for comparison with other members: 64.
-    public static let digestsMax = 64
+    package static let digestsMax = 64
     /// The number of log indices after which the leader makes all replicas store another state digest: 1,024.
     ///
     /// They also store one after an election, after a member has restarted, and within a minute of any change.
-    public static let digestInterval: UInt64 = 1024
+    package static let digestInterval: UInt64 = 1024
     /// How far a command's timestamp may be ahead of the expected time: 60 s, in milliseconds.
     ///
     /// The expected time is the latest timestamp in the log plus the time that the proposer knows to have passed since.
-    public static let clockStepMilliseconds: Int64 = 60_000
+    package static let clockStepMilliseconds: Int64 = 60_000
 }
 
 /// A consensus log that replicas read from a service such as etcd; `EtcdLog` is one implementation.

@@ -8,7 +8,7 @@ public struct SnapshotManifest: Sendable, Hashable, Codable {
     public var index: UInt64
     /// The Raft term of the entry at ``index``; 0 if the engine does not provide it.
     public var term: UInt64
-    /// The digest of the state, as ``OnDiskStateMachine/digest()`` gives it.
+    /// The digest of the state, as ``FailoverStateMachine/digest()`` gives it.
     public var digest: String
     /// The size of the file, in bytes.
     public var bytes: UInt64

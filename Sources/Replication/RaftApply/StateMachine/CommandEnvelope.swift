@@ -1,7 +1,7 @@
 internal import HoldfastBytes
-public import RegionFailover
+package import RegionFailover
 internal import ReplayFormat
-public import ReplayStore
+package import ReplayStore
 
 /// A command as the log stores it, with its identity and the time of the proposal.
 ///
@@ -11,44 +11,44 @@ public import ReplayStore
 ///
 /// The encoding does not depend on a library, because a command must have the same bytes in every version. The checksum
 /// lets the state machine detect damaged bytes.
-public struct CommandEnvelope: Sendable, Hashable {
+package struct CommandEnvelope: Sendable, Hashable {
     /// The command's identity; a retry uses the same one.
-    public var id: ProposalID
+    package var id: ProposalID
     /// How many parts the command has; 1 if it fits in one entry.
-    public var parts: UInt32
+    package var parts: UInt32
     /// The session's low-water mark: the client needs no outcome below this sequence number, so replicas delete them.
-    public var respondedBelow: UInt64
+    package var respondedBelow: UInt64
     /// When the command was proposed.
-    public var now: Timestamp
+    package var now: Timestamp
     /// How long before ``now`` the proposer's last applied entry was proposed, in milliseconds.
     ///
     /// The proposer knows this from its monotonic clock, or from the wall clocks of a majority of the members.
-    public var elapsedMilliseconds: Int64
+    package var elapsedMilliseconds: Int64
     /// The kind of the command: ``openSession`` or ``checkDigest``, or the state machine's own.
-    public var kind: UInt8
+    package var kind: UInt8
     /// The version of the payload.
-    public var kindVersion: UInt8
+    package var kindVersion: UInt8
     /// The encoded command, or a part of it.
-    public var payload: [UInt8]
+    package var payload: [UInt8]
 
     /// The command kind that opens a client session, which every state machine supports.
     ///
     /// The session's ID consists of the entry's index and the envelope's nonce.
-    public static let openSession: UInt8 = 1
+    package static let openSession: UInt8 = 1
     /// The command kind that makes a replica store a digest of its state, which every state machine supports.
     ///
     /// The digest covers the state just before the command's entry.
-    public static let checkDigest: UInt8 = 2
+    package static let checkDigest: UInt8 = 2
     /// The lowest value of ``kind`` that a state machine can use for its own commands.
-    public static let firstKind: UInt8 = 16
+    package static let firstKind: UInt8 = 16
 
     private static let version: UInt8 = 1
     private static let headerSize = 3 + 16 + 8 + 4 + 4 + 8 + 8 + 8
     /// The size of an envelope without its payload.
-    public static let overheadBytes = headerSize + 8
+    package static let overheadBytes = headerSize + 8
 
     /// Creates an envelope.
-    public init(
+    package init(
         id: ProposalID,
         parts: UInt32 = 1,
         respondedBelow: UInt64,
@@ -69,7 +69,7 @@ public struct CommandEnvelope: Sendable, Hashable {
     }
 
     /// Encodes the envelope as the bytes of an entry.
-    public func encoded() -> [UInt8] {
+    package func encoded() -> [UInt8] {
         var bytes: [UInt8] = [Self.version, kind, kindVersion]
         bytes.reserveCapacity(Self.overheadBytes + payload.count)
         bytes.append(bigEndian: id.session.index)
@@ -89,7 +89,7 @@ public struct CommandEnvelope: Sendable, Hashable {
     ///
     /// - Throws: `HoldfastError`, with `unknownCommand` for a newer version, and `damaged` for bytes that are not a
     ///   command.
-    public init(decoding bytes: [UInt8]) throws(HoldfastError) {
+    package init(decoding bytes: [UInt8]) throws(HoldfastError) {
         do throws(FormatError) {
             try self.init(reading: bytes)
         } catch {

@@ -5,10 +5,19 @@ private import ReplayFormat
 public import ReplayStore
 
 extension FailoverStateMachine {
-    /// Writes a consistent snapshot; see ``OnDiskStateMachine/writeSnapshot(to:)``.
+    /// Writes a consistent snapshot into a file, while entries can still be applied.
     ///
     /// The snapshot contains every table of the store, including the compression dictionaries. The store's data file
     /// can grow while the snapshot is being written.
+    ///
+    /// On return, the file is complete, verified and synced. If the process is killed earlier, no partial file is left
+    /// at `path`, but a scratch directory may remain next to it. Its name is the file's name followed by `.scratch-`
+    /// and a number.
+    ///
+    /// - Parameter path: The file to write, on any disk; it must not exist.
+    /// - Returns: The manifest of the snapshot, without a location.
+    /// - Throws: `HoldfastError`, with `damaged`, `full`, `alreadyExists` or `ioFailed`; then ignore what is at
+    ///   `path`.
     public func writeSnapshot(to path: String) async throws(HoldfastError) -> SnapshotManifest {
         if let failure { throw failure }
         guard !FileSystem.exists(path) else {
@@ -30,7 +39,20 @@ extension FailoverStateMachine {
         return manifest
     }
 
-    /// Replaces the state with a snapshot; see ``OnDiskStateMachine/installSnapshot(from:_:)``.
+    /// Replaces the state with a snapshot.
+    ///
+    /// Installation is atomic. The snapshot is verified against its manifest before it replaces anything, and if the
+    /// process is killed at any moment, either the complete old state or the complete new state remains. The client
+    /// sessions and the applied index are replaced together with the data, so commands that the snapshot includes are
+    /// still deduplicated. A snapshot at or below ``applied`` changes nothing. A replica whose state is marked as wrong
+    /// starts empty when it is next opened, and can then install such a snapshot.
+    ///
+    /// - Parameters:
+    ///   - path: The snapshot's file; the caller deletes it afterwards.
+    ///   - manifest: The snapshot's manifest.
+    /// - Returns: Whether the snapshot was installed.
+    /// - Throws: `HoldfastError`, with `damaged` if the file does not match the manifest, `formatTooNew`,
+    ///   `logWentBack` if it belongs to another log, `full` or `ioFailed`.
     @discardableResult
     public func installSnapshot(
         from path: String,

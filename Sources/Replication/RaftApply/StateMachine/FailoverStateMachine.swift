@@ -12,7 +12,7 @@ public import ReplayStore
 /// Each batch of entries is applied in one transaction, which also stores the applied index, the hash of the last
 /// command and the client sessions. The state machine is fail-stop: skipping an entry would make this replica diverge
 /// from the others, so after an error it applies nothing more, and its calls throw that error.
-public final class FailoverStateMachine: OnDiskStateMachine {
+public final class FailoverStateMachine: Sendable {
     /// The replica's directory.
     public let path: String
     /// The log's identity.
@@ -250,8 +250,18 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         return error
     }
 
-    /// Applies entries in order; see ``OnDiskStateMachine/apply(_:)``.
-    public func apply(_ entries: [LogEntry]) async throws(HoldfastError) -> [AppliedEntry] {
+    /// Applies entries in order.
+    ///
+    /// On return, the effects have been committed, in one or more transactions, and are visible to reads. They can
+    /// still be lost in a crash until ``sync()`` has returned their index. After a restart, ``applied`` is the last
+    /// entry that survived, and the engine must redeliver every later one. A refused command is a normal outcome, not
+    /// an error.
+    ///
+    /// - Parameter entries: The entries in increasing order of index; those at or below ``applied`` are skipped.
+    /// - Returns: The outcome of each entry, in order.
+    /// - Throws: `HoldfastError`, with `logConflict`, `unknownCommand`, `damaged`, `full`, `ioFailed` or `poisoned`.
+    ///   The replica then stops. Every entry up to ``applied`` has been applied.
+    package func apply(_ entries: [LogEntry]) async throws(HoldfastError) -> [AppliedEntry] {
         try await apply(entries, survivesFullDisk: false)
     }
 
@@ -324,7 +334,9 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         )
     }
 
-    /// Makes everything that has been applied durable; see ``OnDiskStateMachine/sync()``.
+    /// Makes everything that was applied before the call durable, and returns the last index that this covers.
+    ///
+    /// The engine may delete the entries up to this index.
     public func sync() async throws(HoldfastError) -> UInt64 {
         let (store, holder) = opened.withLock { ($0.store, $0.state) }
         let published = holder.published
@@ -333,13 +345,16 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         return published.applied.index
     }
 
-    /// The digest of the state; see ``OnDiskStateMachine/digest()``.
+    /// The digest of the state after the last entry that was applied, as hexadecimal digits.
+    ///
+    /// The digest is equal on all replicas that have applied the same entries. It does not depend on how the entries
+    /// were batched, or on the layout of the blocks on disk.
     public func digest() async throws(HoldfastError) -> (position: AppliedPosition, digest: String) {
         let read = try await ReplicaDigest.read(store)
         return (read.position, read.text)
     }
 
-    /// The digests that were stored at entries of the log, by index.
+    /// The last 64 digests that entries of the log have stored, by index; each covers the state before its entry.
     ///
     /// - Throws: `HoldfastError`, with `closed`, `damaged` or `ioFailed`.
     public func storedDigests() async throws(HoldfastError) -> [UInt64: String] {

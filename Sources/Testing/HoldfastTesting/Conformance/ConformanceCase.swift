@@ -26,7 +26,7 @@ public enum ConformanceRule: Int, Sendable, Hashable, CaseIterable {
     case snapshots
     /// The log may delete entries that the members no longer need.
     ///
-    /// These are the entries that `OnDiskStateMachine.sync()` has confirmed on every member, and also those that
+    /// These are the entries that `FailoverStateMachine.sync()` has confirmed on every member, and also those that
     /// only a member far behind still needs. A member that needs discarded entries installs a snapshot.
     case trimming
     /// A linearizable read reflects everything that was acknowledged before it began.
@@ -105,12 +105,12 @@ public struct ConformanceCase: Sendable, CustomStringConvertible {
 }
 
 /// Throws a ``ConformanceFailure`` if a condition is false.
-func require(_ holds: Bool, _ what: @autoclosure () -> String) throws {
+package func require(_ holds: Bool, _ what: @autoclosure () -> String) throws {
     guard holds else { throw ConformanceFailure(what()) }
 }
 
 /// Throws a ``ConformanceFailure`` if two values differ.
-func require<Value: Equatable>(_ found: Value, is expected: Value, _ what: @autoclosure () -> String) throws {
+package func require<Value: Equatable>(_ found: Value, is expected: Value, _ what: @autoclosure () -> String) throws {
     guard found == expected else { throw ConformanceFailure("\(what()): \(found), expected \(expected)") }
 }
 

@@ -1,3 +1,4 @@
+internal import HoldfastTesting
 import RaftApply
 import ReplayStore
 
@@ -221,7 +222,7 @@ extension StateMachineConformance {
         let path = directory.appending("machine")
         for round in 0..<2 {
             let machine = try await opening(path)
-            let code = try await code { _ = try await machine.apply(before + [bad, after]) }
+            let code = await code { _ = try await machine.apply(before + [bad, after]) }
             // After the failure, a machine may mark its state as unusable. If so, it is empty when it is reopened in
             // the second round, and fails at the bad entry again.
             let found = try await machine.digest()

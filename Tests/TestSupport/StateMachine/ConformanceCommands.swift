@@ -1,15 +1,16 @@
+package import HoldfastTesting
 internal import RaftApply
 internal import ReplayStore
 
 /// A command without its envelope, for a conformance suite.
-public struct ConformanceCommand: Sendable, Hashable {
+package struct ConformanceCommand: Sendable, Hashable {
     /// The number that identifies the type of the command, which is at least `CommandEnvelope/firstKind`.
-    public var kind: UInt8
+    package var kind: UInt8
     /// The command's data, without the envelope.
-    public var payload: [UInt8]
+    package var payload: [UInt8]
 
     /// Creates a command.
-    public init(kind: UInt8, payload: [UInt8]) {
+    package init(kind: UInt8, payload: [UInt8]) {
         self.kind = kind
         self.payload = payload
     }
@@ -19,7 +20,7 @@ public struct ConformanceCommand: Sendable, Hashable {
 ///
 /// The suite treats the state machine as a counter, whose value changes by exactly one each time ``step`` is executed.
 /// That is how it detects a command that is executed twice or not at all.
-public protocol ConformanceCommands: Sendable {
+package protocol ConformanceCommands: Sendable {
     /// The commands that initialise the state machine, which the suite applies before any others.
     var setUp: [ConformanceCommand] { get }
     /// A command that changes the counter by one each time that it is executed.

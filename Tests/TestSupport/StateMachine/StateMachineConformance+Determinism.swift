@@ -1,3 +1,4 @@
+internal import HoldfastTesting
 import RaftApply
 import RegionFailover
 import ReplayStore

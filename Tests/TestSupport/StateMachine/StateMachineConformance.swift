@@ -1,5 +1,6 @@
+package import HoldfastTesting
 private import FoundationEssentials
-public import RaftApply
+internal import RaftApply
 internal import ReplayStore
 
 /// Test cases that any implementation of `OnDiskStateMachine` must pass.
@@ -12,7 +13,7 @@ internal import ReplayStore
 /// ```
 ///
 /// With Swift Testing, pass ``cases`` as the arguments of a test, so that each case is reported separately.
-public struct StateMachineConformance<Machine: OnDiskStateMachine, Commands: ConformanceCommands>: Sendable {
+package struct StateMachineConformance<Machine: OnDiskStateMachine, Commands: ConformanceCommands>: Sendable {
     let commands: Commands
     let opening: @Sendable (_ path: String) async throws -> Machine
 
@@ -22,13 +23,13 @@ public struct StateMachineConformance<Machine: OnDiskStateMachine, Commands: Con
     ///   - commands: The machine's commands.
     ///   - open: Opens the state machine in the given directory, or creates an empty one there. All state machines of
     ///     one suite apply the same log.
-    public init(_ commands: Commands, open: @escaping @Sendable (_ path: String) async throws -> Machine) {
+    package init(_ commands: Commands, open: @escaping @Sendable (_ path: String) async throws -> Machine) {
         self.commands = commands
         opening = open
     }
 
     /// All test cases of the suite.
-    public var cases: [ConformanceCase] {
+    package var cases: [ConformanceCase] {
         order + redelivery + sessions + sessionBounds + determinism + outcomes + snapshots + wrongSnapshots + parts
             + digests
     }

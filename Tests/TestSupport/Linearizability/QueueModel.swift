@@ -1,6 +1,6 @@
-public import RegionFailover
-public import ReplayFormat
-public import ReplayStore
+package import RegionFailover
+package import ReplayFormat
+package import ReplayStore
 
 /// A sequential model of a deployment's queues for a ``LinearizabilityChecker``, with one partition per region.
 ///
@@ -15,9 +15,9 @@ public import ReplayStore
 /// A state consists of three numbers, however much was appended. It refers to data in the model, so it is valid only
 /// with the model that created it, or with a copy of that model. A model retains every sequence of writes that it has
 /// evaluated, so create a new one for each history.
-public struct QueueModel: SequentialModel {
+package struct QueueModel: SequentialModel {
     /// The calls on a queue.
-    public enum Call: Hashable, Sendable {
+    package enum Call: Hashable, Sendable {
         /// An append of the writes with these identities, in this order, to one region's queue.
         ///
         /// Record an append to several regions as a separate operation for each region.
@@ -31,7 +31,7 @@ public struct QueueModel: SequentialModel {
     }
 
     /// The responses that a queue can give to these calls.
-    public enum Outcome: Hashable, Sendable {
+    package enum Outcome: Hashable, Sendable {
         /// The result of an append: the first position, the number of accepted writes, and the indices of duplicate
         /// writes.
         case appended(first: UInt64, accepted: Int, duplicates: [Int])
@@ -46,25 +46,25 @@ public struct QueueModel: SequentialModel {
     }
 
     /// An entry that a drain returned.
-    public struct Entry: Hashable, Sendable {
+    package struct Entry: Hashable, Sendable {
         /// The position that the entry had in the queue.
-        public var position: UInt64
+        package var position: UInt64
         /// The identity of the entry's write.
-        public var identity: WriteIdentity
+        package var identity: WriteIdentity
 
         /// Creates an entry.
-        public init(position: UInt64, identity: WriteIdentity) {
+        package init(position: UInt64, identity: WriteIdentity) {
             self.position = position
             self.identity = identity
         }
     }
 
     /// The state of a queue, with everything that it ever contained.
-    public struct State: Hashable, Sendable {
+    package struct State: Hashable, Sendable {
         /// The first queued position.
-        public internal(set) var head: UInt64
+        package internal(set) var head: UInt64
         /// The position that the next entry gets.
-        public internal(set) var next: UInt64
+        package internal(set) var next: UInt64
         /// The sequence of all appended writes, as its node in ``QueueSequences``.
         var sequence: Int
     }
@@ -72,20 +72,20 @@ public struct QueueModel: SequentialModel {
     private let sequences = QueueSequences()
 
     /// Creates the model of empty queues.
-    public init() {}
+    package init() {}
 
     /// The state of a queue that never had an entry.
-    public var initial: State { State(head: 1, next: 1, sequence: QueueSequences.root) }
+    package var initial: State { State(head: 1, next: 1, sequence: QueueSequences.root) }
 
     /// Returns the region whose queue `call` operates on, since each queue is checked separately.
-    public func partition(of call: Call) -> RegionID {
+    package func partition(of call: Call) -> RegionID {
         switch call {
         case .append(_, let region), .acknowledge(let region, _), .drain(let region, _), .read(let region): region
         }
     }
 
     /// Returns the state after `call`; nil if a correct queue in `state` could not respond with `outcome`.
-    public func step(_ state: State, _ call: Call, _ outcome: Outcome?) -> State? {
+    package func step(_ state: State, _ call: Call, _ outcome: Outcome?) -> State? {
         switch call {
         case .append(let identities, _): append(identities, state, outcome)
         case .acknowledge(_, let position): acknowledge(position, state, outcome)
@@ -137,42 +137,42 @@ public struct QueueModel: SequentialModel {
     private func matches(_ outcome: Outcome?, _ expected: Outcome) -> Bool { outcome == nil || outcome == expected }
 
     /// Describes a state by its head position, its next position and its number of entries.
-    public func describe(_ state: State) -> String {
+    package func describe(_ state: State) -> String {
         "head position \(state.head), next position \(state.next), \(state.entries) entries"
     }
 }
 
 extension QueueModel.State {
     /// How many entries are queued.
-    public var entries: UInt64 { next - head }
+    package var entries: UInt64 { next - head }
 }
 
 extension QueueModel.Outcome {
     /// Creates the outcome of an append to one region.
-    public init(_ receipt: AppendReceipt) {
+    package init(_ receipt: AppendReceipt) {
         self = .appended(first: receipt.first, accepted: receipt.accepted, duplicates: receipt.duplicates)
     }
 
     /// Creates the outcome of an acknowledgement.
-    public init(_ receipt: AcknowledgeReceipt) {
+    package init(_ receipt: AcknowledgeReceipt) {
         self = .acknowledged(receipt.acknowledged, remaining: receipt.remaining)
     }
 
     /// Creates the outcome of a drain.
-    public init(_ receipt: DrainReceipt) {
+    package init(_ receipt: DrainReceipt) {
         let entries = receipt.entries.map { QueueModel.Entry(position: $0.position, identity: $0.write.identity) }
         self = .drained(entries, remaining: receipt.remaining)
     }
 
     /// Creates the outcome of a read.
-    public init(_ statistics: QueueStatistics) {
+    package init(_ statistics: QueueStatistics) {
         self = .statistics(head: statistics.headPosition, next: statistics.nextPosition, entries: statistics.entries)
     }
 
     /// Creates the outcome of a refusal; nil if the error says nothing about the queue.
     ///
     /// Leave a call with such an error out of the history.
-    public init?(_ error: HoldfastError) {
+    package init?(_ error: HoldfastError) {
         guard error.code == .positionOutOfRange, let last = error.position else { return nil }
         self = .outOfRange(last: last)
     }
@@ -180,7 +180,7 @@ extension QueueModel.Outcome {
 
 extension QueueModel.Call: CustomStringConvertible {
     /// The call as text, with a long list of writes abbreviated to the first and the last.
-    public var description: String {
+    package var description: String {
         switch self {
         case .append(let identities, let region): "append \(format(identities)) to \(region)"
         case .acknowledge(let region, let position): "acknowledge \(region) through \(position)"
@@ -196,7 +196,7 @@ extension QueueModel.Call: CustomStringConvertible {
 
 extension QueueModel.Outcome: CustomStringConvertible {
     /// The outcome as text, with a long list of entries abbreviated to the first and the last.
-    public var description: String {
+    package var description: String {
         switch self {
         case .appended(let first, let accepted, let duplicates):
             "\(accepted) from position \(first), duplicates \(duplicates)"

@@ -1,3 +1,4 @@
+internal import HoldfastTesting
 private import FoundationEssentials
 import RaftApply
 import ReplayStore
@@ -38,9 +39,9 @@ extension StateMachineConformance {
             machineCase(.entries, "a stopped machine applies no entries, and reports the reason") { machine, log in
                 let digest = try await machine.digest().digest
                 let bad = LogEntry(index: log.last.index, command: log.entries[0].command)
-                let first = try await code { _ = try await machine.apply([bad]) }
+                let first = await code { _ = try await machine.apply([bad]) }
                 let entry = log.add(commands.step)
-                let second = try await code { _ = try await machine.apply([entry]) }
+                let second = await code { _ = try await machine.apply([entry]) }
                 try require(
                     first != nil && second == first,
                     "it stopped with \(String(describing: first)), then \(String(describing: second))"
@@ -56,7 +57,7 @@ extension StateMachineConformance {
             let digest = try await machine.digest().digest
             if restarting { try await restart(&machine, at: path) }
             let other = LogEntry(index: log.last.index, term: 1, command: log.entries[0].command)
-            let code = try await code { _ = try await machine.apply([other]) }
+            let code = await code { _ = try await machine.apply([other]) }
             try require(code, is: .logConflict, "the error")
             try require(try await machine.digest().digest, is: digest, "the digest")
         }

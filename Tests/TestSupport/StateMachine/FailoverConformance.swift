@@ -1,3 +1,4 @@
+package import HoldfastTesting
 internal import Holdfast
 private import HoldfastPlatform
 internal import RaftApply
@@ -9,13 +10,13 @@ internal import ReplayStore
 ///
 /// The counter that the suite observes is the number of writes in one region's queue. Each `step` command removes one
 /// write from that queue.
-public struct FailoverConformanceCommands: ConformanceCommands {
+package struct FailoverConformanceCommands: ConformanceCommands {
     private static let regions: [RegionID] = ["us", "eu", "ap"]
     /// The region whose queue length is the counter that the suite observes; random commands do not change it.
     private static let counted: RegionID = "counted"
 
     /// Creates the commands.
-    public init() {}
+    package init() {}
 
     private static func command(_ command: FailoverCommand) -> ConformanceCommand {
         ConformanceCommand(kind: command.kind, payload: command.encoded())
@@ -45,7 +46,7 @@ public struct FailoverConformanceCommands: ConformanceCommands {
     }
 
     /// The commands that configure a deployment, and append 2,500 writes for the `step` commands to remove.
-    public var setUp: [ConformanceCommand] {
+    package var setUp: [ConformanceCommand] {
         let configuration = FailoverConfiguration(
             local: "us",
             regions: Self.regions + [Self.counted],
@@ -58,25 +59,25 @@ public struct FailoverConformanceCommands: ConformanceCommands {
     }
 
     /// A command that drains one write, and so decreases the counter by one.
-    public var step: ConformanceCommand { Self.command(.drain(Self.counted, max: 1)) }
+    package var step: ConformanceCommand { Self.command(.drain(Self.counted, max: 1)) }
 
     /// A command that drains no writes, and whose outcome contains the number of queued writes.
-    public var look: ConformanceCommand { Self.command(.drain(Self.counted, max: 0)) }
+    package var look: ConformanceCommand { Self.command(.drain(Self.counted, max: 0)) }
 
     /// A command that is always refused, because it acknowledges a position that was never assigned.
-    public var refused: ConformanceCommand {
+    package var refused: ConformanceCommand {
         Self.command(.acknowledge(Self.counted, through: .max - 1, batch: nil, ifEpoch: nil))
     }
 
     /// Returns a command that appends one write with a value of `bytes` bytes.
     ///
     /// It increases the counter by one, whereas ``step`` decreases it.
-    public func large(_ bytes: Int) -> ConformanceCommand? {
+    package func large(_ bytes: Int) -> ConformanceCommand? {
         Self.command(Self.append(Self.writes(1...1, bytes, incarnation: 9), to: [Self.counted]))
     }
 
     /// Decodes the number of remaining writes from the outcome of a drain; nil for any other outcome.
-    public func value(_ outcome: [UInt8]) -> Int? {
+    package func value(_ outcome: [UInt8]) -> Int? {
         guard let row = try? RaftRows.Outcome(decoding: outcome.span),
             case .drained(let receipt)? = try? FailoverOutcome.decode(row)
         else { return nil }
@@ -84,7 +85,7 @@ public struct FailoverConformanceCommands: ConformanceCommands {
     }
 
     /// Returns a random command, which never changes the queue that serves as the counter.
-    public func any(_ random: inout SplitMix64) -> ConformanceCommand {
+    package func any(_ random: inout SplitMix64) -> ConformanceCommand {
         let region = Self.regions[Int.random(in: 0..<Self.regions.count, using: &random)]
         let epoch: UInt64? = Int.random(in: 0..<4, using: &random) == 0 ? UInt64.random(in: 1...3, using: &random) : nil
         return Self.command(Self.any(&random, region, epoch))

@@ -1,5 +1,5 @@
-public import RegionFailover
-public import ReplayFormat
+package import RegionFailover
+package import ReplayFormat
 
 /// Infers the outcomes of appends that got no response from the final contents of the queues.
 ///
@@ -18,9 +18,9 @@ public import ReplayFormat
 ///
 /// Appends are atomic. If only part of an append is found, or if its positions have gaps, it is given an impossible
 /// outcome, so that the search reports a violation.
-public struct UnknownAppends: Sendable {
+package struct UnknownAppends: Sendable {
     /// For each region, the position of every write that was delivered or is still queued at the end of the history.
-    public var found: [RegionID: [WriteIdentity: UInt64]]
+    package var found: [RegionID: [WriteIdentity: UInt64]]
 
     /// Creates a resolver from the entries that were observed.
     ///
@@ -28,13 +28,13 @@ public struct UnknownAppends: Sendable {
     ///   were ever delivered or drained. Every acknowledged entry must have been delivered. Omit a region that has a
     ///   drain of unknown outcome, because the drained entries would be missing. Appends to regions that are not in
     ///   `found` are left unchanged.
-    public init(found: [RegionID: [WriteIdentity: UInt64]]) { self.found = found }
+    package init(found: [RegionID: [WriteIdentity: UInt64]]) { self.found = found }
 
     /// Fills in the outcomes of the appends that got no response.
     ///
     /// - Parameter history: The operations, in any order.
     /// - Returns: The operations in the same order, without those that never took effect.
-    public func resolve(_ history: [Operation<QueueModel.Call, QueueModel.Outcome>]) -> [Operation<
+    package func resolve(_ history: [Operation<QueueModel.Call, QueueModel.Outcome>]) -> [Operation<
         QueueModel.Call, QueueModel.Outcome
     >] {
         let claims = Claims(history)

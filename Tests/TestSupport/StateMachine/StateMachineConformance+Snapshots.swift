@@ -1,3 +1,4 @@
+internal import HoldfastTesting
 private import FoundationEssentials
 import RaftApply
 import ReplayStore
@@ -170,7 +171,7 @@ extension StateMachineConformance {
             ConformanceCase(.snapshots, "a snapshot does not overwrite an existing file") {
                 try await withMachine(after: ConformanceLog(commands).entries) { (machine, path) in
                     try Data("mine".utf8).write(to: URL(fileURLWithPath: path + ".snapshot"))
-                    let code = try await code { _ = try await machine.writeSnapshot(to: path + ".snapshot") }
+                    let code = await code { _ = try await machine.writeSnapshot(to: path + ".snapshot") }
                     try require(code != nil, "the existing file was overwritten")
                     let kept = try Data(contentsOf: URL(fileURLWithPath: path + ".snapshot"))
                     try require(kept, is: Data("mine".utf8), "the contents of the existing file")
@@ -215,7 +216,7 @@ extension StateMachineConformance {
             let changed = manifest
             try await withMachine(after: before) { (machine, _) in
                 let digest = try await machine.digest().digest
-                let code = try await code { try await machine.installSnapshot(from: path, changed) }
+                let code = await code { try await machine.installSnapshot(from: path, changed) }
                 try require(code != nil, "the snapshot was installed")
                 try require(try await machine.digest().digest, is: digest, "the digest")
                 try await apply(log.entries, to: machine)

@@ -2,7 +2,7 @@
 ///
 /// A model must be deterministic: the same state, call and outcome always give the same result. If the object has a
 /// choice, either the outcome must reveal it, or the state must represent all the possibilities.
-public protocol SequentialModel: Sendable {
+package protocol SequentialModel: Sendable {
     /// The state of one partition of the object, which includes everything that determines the outcomes of later calls.
     ///
     /// The search copies, compares and hashes the state, so keep it small.
@@ -39,5 +39,5 @@ public protocol SequentialModel: Sendable {
 
 extension SequentialModel {
     /// Describes the state with Swift's default string interpolation.
-    public func describe(_ state: State) -> String { "\(state)" }
+    package func describe(_ state: State) -> String { "\(state)" }
 }

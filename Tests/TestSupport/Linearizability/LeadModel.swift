@@ -1,5 +1,5 @@
-public import RegionFailover
-public import ReplayStore
+package import RegionFailover
+package import ReplayStore
 
 /// A sequential model of a deployment's acting primary and epoch, for a ``LinearizabilityChecker``.
 ///
@@ -11,9 +11,9 @@ public import ReplayStore
 ///
 /// An automatic failover also changes the primary. Either add it to the history as an operation with an unknown
 /// outcome, or switch automatic failover off.
-public struct LeadModel: SequentialModel {
+package struct LeadModel: SequentialModel {
     /// The controller calls that change or read the acting primary.
-    public enum Call: Hashable, Sendable {
+    package enum Call: Hashable, Sendable {
         /// `demoteAndPromote`: a failover away from a region, only in epoch `ifEpoch` unless that is nil.
         case promote(awayFrom: RegionID, ifEpoch: UInt64?)
         /// `switchover`: a planned change to another acting primary, only in epoch `ifEpoch` unless that is nil.
@@ -23,7 +23,7 @@ public struct LeadModel: SequentialModel {
     }
 
     /// The responses that a controller can give to these calls.
-    public enum Outcome: Hashable, Sendable {
+    package enum Outcome: Hashable, Sendable {
         /// The acting primary changed: the new epoch, and its acting primary.
         case changed(epoch: UInt64, primary: RegionID)
         /// The current epoch and acting primary.
@@ -35,17 +35,17 @@ public struct LeadModel: SequentialModel {
     }
 
     /// The epoch, and the regions that could be its primary.
-    public struct State: Hashable, Sendable {
+    package struct State: Hashable, Sendable {
         /// The current epoch, which increases by one with each change of the acting primary.
-        public internal(set) var epoch: UInt64
+        package internal(set) var epoch: UInt64
         /// One bit for each region that could be the primary; a single bit unless an outcome is unknown.
         var candidates: UInt64
     }
 
     /// The regions of the deployment.
-    public let regions: [RegionID]
+    package let regions: [RegionID]
     /// The state before the first call.
-    public let initial: State
+    package let initial: State
 
     /// Creates a model.
     ///
@@ -55,7 +55,7 @@ public struct LeadModel: SequentialModel {
     ///   - regions: The regions of the deployment, at most 64.
     ///   - primary: The acting primary before the first call.
     ///   - epoch: The epoch before the first call.
-    public init(regions: [RegionID], primary: RegionID, epoch: UInt64 = 1) {
+    package init(regions: [RegionID], primary: RegionID, epoch: UInt64 = 1) {
         precondition(regions.count <= 64, "\(regions.count) regions exceed the limit of 64")
         precondition(regions.contains(primary), "'\(primary)' is not a region of the deployment")
         self.regions = regions
@@ -63,10 +63,10 @@ public struct LeadModel: SequentialModel {
     }
 
     /// The same partition for every call, because a deployment has one acting primary.
-    public func partition(of call: Call) -> String { "lead" }
+    package func partition(of call: Call) -> String { "lead" }
 
     /// Returns the state after `call`; nil if a correct controller in `state` could not respond with `outcome`.
-    public func step(_ state: State, _ call: Call, _ outcome: Outcome?) -> State? {
+    package func step(_ state: State, _ call: Call, _ outcome: Outcome?) -> State? {
         switch call {
         case .promote(_, let expected?) where expected != state.epoch,
             .switchover(_, let expected?) where expected != state.epoch:
@@ -137,7 +137,7 @@ public struct LeadModel: SequentialModel {
     }
 
     /// The epoch and its acting primary as text.
-    public func describe(_ state: State) -> String {
+    package func describe(_ state: State) -> String {
         let names = regions.filter { state.candidates & bit(of: $0) != 0 }.map(\.rawValue)
         return "epoch \(state.epoch), primary \(names.joined(separator: " or "))"
     }
@@ -145,15 +145,15 @@ public struct LeadModel: SequentialModel {
 
 extension LeadModel.Outcome {
     /// Creates the outcome of a successful failover or switchover.
-    public init(_ promotion: Promotion) { self = .changed(epoch: promotion.epoch, primary: promotion.promoted) }
+    package init(_ promotion: Promotion) { self = .changed(epoch: promotion.epoch, primary: promotion.promoted) }
 
     /// Creates the outcome of a read, from the epoch and the acting primary of a controller's state machine.
-    public init(_ machine: FailoverMachine) { self = .lead(epoch: machine.epoch, primary: machine.actingPrimary) }
+    package init(_ machine: FailoverMachine) { self = .lead(epoch: machine.epoch, primary: machine.actingPrimary) }
 
     /// Creates the outcome of a refusal; nil if the error says nothing about the acting primary.
     ///
     /// Leave a call with such an error out of the history.
-    public init?(_ error: HoldfastError) {
+    package init?(_ error: HoldfastError) {
         switch error.code {
         case .staleEpoch:
             guard let epoch = error.epoch else { return nil }
@@ -167,7 +167,7 @@ extension LeadModel.Outcome {
 
 extension LeadModel.Call: CustomStringConvertible {
     /// The call as text.
-    public var description: String {
+    package var description: String {
         switch self {
         case .promote(let failed, let epoch): "promote away from \(failed), \(Self.describeEpoch(epoch))"
         case .switchover(let target, let epoch): "switch over to \(target), \(Self.describeEpoch(epoch))"
@@ -180,7 +180,7 @@ extension LeadModel.Call: CustomStringConvertible {
 
 extension LeadModel.Outcome: CustomStringConvertible {
     /// The outcome as text.
-    public var description: String {
+    package var description: String {
         switch self {
         case .changed(let epoch, let primary): "epoch \(epoch) begins, primary \(primary)"
         case .lead(let epoch, let primary): "epoch \(epoch), primary \(primary)"

@@ -25,11 +25,11 @@
 /// 160,000 to 221,000 steps with 8 calls in flight, 481,000 to 896,000 with 16, and 4,000,000 to 9,200,000 with 32. A
 /// non-linearizable history with a hundred unknown outcomes often remains undecided, because the search would have to
 /// try every subset of them. Avoid unknown outcomes in long histories, and do not treat `undecided` as a success.
-public struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
+package struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
     /// The sequential specification against which histories are checked.
-    public let model: Model
+    package let model: Model
     /// The maximum number of search steps for each partition.
-    public let stepsMax: Int
+    package let stepsMax: Int
 
     /// Creates a checker.
     ///
@@ -37,7 +37,7 @@ public struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
     ///   - model: The model of the object.
     ///   - stepsMax: The maximum number of search steps for each partition. Each step that the model accepts uses about
     ///     100 bytes of memory until the partition has been checked.
-    public init(_ model: Model, stepsMax: Int = 10_000_000) {
+    package init(_ model: Model, stepsMax: Int = 10_000_000) {
         precondition(stepsMax > 0, "a search of at most \(stepsMax) steps finds nothing")
         self.model = model
         self.stepsMax = stepsMax
@@ -49,7 +49,7 @@ public struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
     ///   does not cover, since they changed nothing.
     /// - Returns: The verdict for all partitions. A violation takes precedence over an undecided partition, and is
     ///   definitive: no linearization exists.
-    public func check(_ history: [Operation<Model.Call, Model.Outcome>]) -> LinearizabilityReport {
+    package func check(_ history: [Operation<Model.Call, Model.Outcome>]) -> LinearizabilityReport {
         var partitions: [Model.Partition: [Int]] = [:]
         var names: [Model.Partition] = []
         for (index, operation) in history.enumerated() {
@@ -104,17 +104,17 @@ public struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
 }
 
 /// The result of a ``LinearizabilityChecker`` for one history.
-public struct LinearizabilityReport: Sendable, Hashable {
+package struct LinearizabilityReport: Sendable, Hashable {
     /// Whether the history is linearizable, is not, or could not be decided within the step limit.
-    public var verdict = LinearizabilityVerdict.linearizable
+    package var verdict = LinearizabilityVerdict.linearizable
     /// How many partitions the history has.
-    public var partitions: Int
+    package var partitions: Int
     /// The number of times that the search evaluated the model.
-    public var steps = 0
+    package var steps = 0
 }
 
 /// Whether a history is linearizable.
-public enum LinearizabilityVerdict: Sendable, Hashable, CustomStringConvertible {
+package enum LinearizabilityVerdict: Sendable, Hashable, CustomStringConvertible {
     /// Every partition has a linearization.
     case linearizable
     /// A partition has no linearization.
@@ -123,7 +123,7 @@ public enum LinearizabilityVerdict: Sendable, Hashable, CustomStringConvertible 
     case undecided(partition: String)
 
     /// The verdict as text.
-    public var description: String {
+    package var description: String {
         switch self {
         case .linearizable: "linearizable"
         case .violation(let violation): violation.description
@@ -133,22 +133,22 @@ public enum LinearizabilityVerdict: Sendable, Hashable, CustomStringConvertible 
 }
 
 /// A partition of a history that has no linearization.
-public struct LinearizabilityViolation: Sendable, Hashable, CustomStringConvertible {
+package struct LinearizabilityViolation: Sendable, Hashable, CustomStringConvertible {
     /// The name of the partition.
-    public var partition: String
+    package var partition: String
     /// The number of operations in the partition.
-    public var operations: Int
+    package var operations: Int
     /// The longest linearizable prefix that was found, as indices into the history.
     ///
     /// When the search compares the lengths of prefixes, it counts only operations with a known outcome.
-    public var prefix: [Int]
+    package var prefix: [Int]
     /// The operations that were candidates to follow the prefix but cannot, as indices into the history.
-    public var blocking: [Int]
+    package var blocking: [Int]
     /// The state after the prefix, its last operations, and the operations that cannot follow it, one per line.
-    public var detail: String
+    package var detail: String
 
     /// The partition, the length of the prefix, and ``detail``.
-    public var description: String {
+    package var description: String {
         "partition \(partition): only \(prefix.count) of \(operations) operations can be linearized\n\(detail)"
     }
 }

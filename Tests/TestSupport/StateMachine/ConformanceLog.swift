@@ -1,3 +1,4 @@
+package import HoldfastTesting
 package import RaftApply
 internal import RegionFailover
 
