@@ -56,12 +56,13 @@ private struct ModelRun {
     /// Makes one random call.
     mutating func step(_ number: Int) async throws {
         let region = regions.randomElement(using: &random) ?? regions[0]
-        switch Int.random(in: 0..<20, using: &random) {
+        switch Int.random(in: 0..<22, using: &random) {
         case 0..<10:
             // Use the binary search of long queues.
             if seed % 4 == 1 { try await searchByHalves() }
             let call = writes.call(&random)
-            try await append(call, to: Int.random(in: 0..<4, using: &random) == 0 ? regions : [region])
+            let targets = Int.random(in: 0..<4, using: &random) == 0 ? regions : [region]
+            for _ in 0..<Int.random(in: 1...3, using: &random) { try await append(call, to: targets) }
         case 10..<13:
             guard let next = queues[region]?.next, next > 1 else { return }
             let position = UInt64.random(in: 0..<next, using: &random)
@@ -72,6 +73,7 @@ private struct ModelRun {
             expect(try await controller.drain(region, max: most).entries, queues[region]?.drain(most) ?? [])
         case 15, 16: if hasLimits { try await limit(region) } else { try await settleLetters(of: region) }
         case 17: try await restart(number)
+        case 18, 19: try await appendRedundantly(to: region, step: number)
         default: try await deliver(region)
         }
     }
@@ -116,6 +118,19 @@ private struct ModelRun {
                 #expect(conflict.map { $0.index > index } ?? true, comment)
             default: throw error
             }
+        }
+    }
+
+    /// Appends single writes as redundant senders do, of which one is faulty, while their small blocks are merged.
+    private mutating func appendRedundantly(to region: RegionID, step: Int) async throws {
+        for sequence in 1...24 as ClosedRange<UInt64> {
+            var write = OutstandingWrite(origin: "y", incarnation: UInt64(step), sequence: sequence, key: "k", value: "v")
+            for _ in 0..<Int.random(in: 1...3, using: &random) { try await append([write], to: [region]) }
+            if Int.random(in: 0..<10, using: &random) == 0 {
+                try await controller.store.transact { transaction in while transaction.mergeNextGroup() {} }
+            }
+            write.value = [0]
+            try await append([write], to: [region])
         }
     }
 

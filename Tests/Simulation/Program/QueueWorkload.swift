@@ -81,13 +81,22 @@ final class QueueWorkload: Workload, @unchecked Sendable {
                 _ = try await service.client.call { try await $0.append([write], to: others.map(\.id), ifEpoch: epoch) }
                 for other in others { other.inbox.didAppend(write, since: start) }
                 lastWriteAt = now
-                return
+                return await repeatAppend(of: write, from: service, to: others, epoch: epoch)
             } catch {
                 let code = (error as? HoldfastError)?.code
                 if code == .staleEpoch { return }
                 if code == .full { report.count(.fullQueue) }
                 await pause(50...200)
             }
+        }
+    }
+
+    /// Sends an acknowledged write again, as redundant senders do.
+    private func repeatAppend(of write: OutstandingWrite, from service: Service, to others: [Service], epoch: UInt64)
+        async
+    {
+        for _ in 0..<Int.random(in: 0...3) {
+            _ = try? await service.client.call { try await $0.append([write], to: others.map(\.id), ifEpoch: epoch) }
         }
     }
 

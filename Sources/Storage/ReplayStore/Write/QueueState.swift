@@ -80,6 +80,14 @@ package final class QueueState {
         return state
     }
 
+    /// Clears every cache of a decoded block, which is necessary whenever stored blocks are replaced.
+    ///
+    /// The identity index stays valid after a merge, because it refers only to positions.
+    func forgetDecodedBlocks() {
+        headEntries = nil
+        undelivered.last = nil
+    }
+
     func beginTransaction() {
         isTouched = false
         isDirty = false

@@ -135,7 +135,7 @@ extension StoreTransaction {
         let table = Table.queue(queue.row.number)
         // Clear the caches of the old blocks. Merging the cached small blocks would restore the removed entries.
         queue.smallBlocks.removeAll()
-        queue.headEntries = nil
+        queue.forgetDecodedBlocks()
         queue.undelivered = UndeliveredWrites()
         for block in cut.blocks {
             for piece in block.pieces {
