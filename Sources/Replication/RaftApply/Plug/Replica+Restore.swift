@@ -16,8 +16,7 @@ extension Replica {
                 code: .needsSnapshot,
                 message:
                     "This member wrote the snapshot '\(path)' from a state that was later found to be wrong. "
-                    + "Nothing was changed. Remove this member's data from the Raft engine, so that it "
-                    + "receives a snapshot from another member."
+                    + "Nothing was changed. \(HoldfastError.wipeAdvice)"
             )
         }
         let before = stateMachine.holder

@@ -102,8 +102,8 @@ extension Replica {
     private func minorityError(at index: UInt64, _ digest: String) -> HoldfastError {
         let remedy =
             if case .callbacks = source {
-                "needs another member's snapshot: restart it without its data in the Raft engine. If it has "
-                    + "delivered queues since it diverged, resynchronise those regions."
+                "needs another member's snapshot. \(HoldfastError.wipeAdvice) If it has delivered queues since it "
+                    + "diverged, resynchronise those regions."
             } else {
                 "will fetch a snapshot from another member when it is restarted."
             }

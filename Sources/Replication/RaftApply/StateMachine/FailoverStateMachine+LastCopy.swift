@@ -128,6 +128,11 @@ extension HoldfastError {
     /// The value of `field` in a `digestMismatch` in which no state is known to be the right one.
     static let majorityField = "majority"
 
+    /// How a plug gets another member's state, with the condition without which that would destroy the cluster.
+    static let wipeAdvice =
+        "If the other members run and form a majority, move this member's data away from the Raft engine, so that it "
+        + "receives a snapshot. Otherwise delete nothing, and follow 'When most members stop' in the manual."
+
     /// How a cluster of plugs continues from one member, after the operator has chosen it.
     static let continueAloneAdvice =
         "Then follow 'Recover from a lost quorum' in the manual: make the Raft engine continue with that member alone, "
