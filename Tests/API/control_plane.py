@@ -189,7 +189,7 @@ class ControlPlaneTest(ManifestTest):
             self.roll_out("kubectl apply -f earlier.yaml")
             self.break_image(last)
             self.assertIn("Forbidden", self.run_kubectl(f"kubectl apply -f {manifest}").stderr)
-            steps = (ROOT / "Documentation/Compatibility.md").read_text().replace("Packaging/kubernetes/", "")
+            steps = (ROOT / "CHANGELOG.md").read_text().replace("Packaging/kubernetes/", "")
             self.roll_out(re.findall(r"```sh\n(kubectl delete statefulset.*?)\n```", steps, re.DOTALL)[0])
         self.roll_out(f"kubectl apply -f {manifest}")
         self.assertEqual(
