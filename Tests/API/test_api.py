@@ -120,7 +120,11 @@ class LocalTest(ProgramTest):
         node.post("/append?region=eu", writes([1, 2], key="same"))
         node.park("eu", 1)
         self.assert_refused(node, "POST", "/dlq/retry?region=eu&all=true", 409, "replaced")
-        self.assertIn('"replaced"', ask_socket(node.socket_directory, 'retry-dead {"region":"eu","all":true}'))
+        # The check does not depend on whether the client's hello names the store, as that of the tool does.
+        store_id = json.loads(ask_socket(node.socket_directory).removeprefix("ok "))["store"]
+        for hello in {"version": 1}, {"version": 1, "store": store_id}:
+            messages = f"hello {json.dumps(hello)}", 'retry-dead {"region":"eu","all":true}'
+            self.assertIn('"replaced"', ask_socket(node.socket_directory, *messages))
         for store in node.directory, node.url:
             self.assertEqual(tool("dlq", "retry", store, "--region", "eu", "--all").returncode, 1)
         self.assertEqual(tool("dlq", "retry", node.url, "--region", "eu", "--all", "--force").returncode, 0)

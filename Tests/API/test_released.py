@@ -26,7 +26,11 @@ VARYING = re.compile(
     r"|pendingMs|slowOperations|slowMs|calmMs|failingMs|isObserved|applied|durable)"
 )
 # Recorded texts that were changed on purpose, and what replaces each one.
-CHANGED: list[tuple[str, str]] = []
+CHANGED: list[tuple[str, str]] = [
+    # The hidden aliases of --limit are gone.
+    ("drain s --region eu --max 1", "drain s --region eu --limit 1"),
+    ("region follow s --count 1", "region follow s --limit 1"),
+]
 
 ROUTES = """
 GET /state | GET /configuration | GET /plan | GET /ready | GET /lead | POST /append?region=eu @1
@@ -97,7 +101,7 @@ queues s | init s --local us --regions us,eu,ap --suspect-after-ms 3600000 | ini
 version | append s --region eu --region ap @1-6 | append s --region mars @1 | append s --region eu --if-epoch 9 @7
 queues s | records s --region eu --values utf8 | records s --region mars | get s --region eu --position 2
 get s --region eu --position 9 | ack s --region eu --through 1 | ack s --region eu --through 99
-drain s --region eu --max 1 | snapshot s | digest s | diff s s
+drain s --region eu --limit 1 | snapshot s | digest s | diff s s
 region replay s eu --attempts-max 1 --exhausted park --batch-entries 1 | region replay s eu --rate 0
 replay s --region eu --once --exec "grep -qv k[34]" | dlq list s | dlq show s --region eu --position 3
 dlq export s --region eu | dlq retry s --region eu --position 9 | dlq retry s --region eu --position 3
@@ -105,7 +109,7 @@ dlq drop s --region eu --position 4 | dlq drop s --region eu --position 4 --yes 
 region limits s ap --entries 2 --overflow dropOldest | region limits s ap --entries 6 | append s --region ap @8
 region status s | region plan s | region pause s eu --reason moved | region resume s eu | region clear-resync s eu
 region fail s eu | region fail s us --to ap | region readmit s us | region heartbeat s us | region readmit s us
-region switchover s us | region lease s | region follow s --count 1 | history s | check s --level deep | upgrade s
+region switchover s us | region lease s | region follow s --limit 1 | history s | check s --level deep | upgrade s
 compact s --in-place | backup s --to b | restore b --to r --yes | recover s --to n | load l | clock accept s
 init t --local us --regions us,eu,ap --suspect-after-ms 3600000 | append t --region eu @1-9 | stats t | doctor nothing
 drop t --region eu --key k1 | drop t --region eu --key k1 --yes | park t --region eu --key k2 --yes | dlq list t

@@ -24,7 +24,7 @@ dlq drop s --region us --all --yes | get s --region us --position 1 | region lim
 region status s | region plan s | region pause s eu --reason moved
 region resume s eu | region clear-resync s eu | region clear-resync s ap | region fail s eu | region fail s us --to ap
 region readmit s us | region heartbeat s us | region readmit s us | region switchover s us | region lease s
-region follow s --count 1 | region add s sa | region remove s us | region remove s ap | region remove s sa
+region follow s --limit 1 | region add s sa | region remove s us | region remove s ap | region remove s sa
 region failover s --suspect-after 2h | snapshot s | replication status s | clock accept s | lost s | history s
 """
 
@@ -77,7 +77,7 @@ class ToolByURLTest(ProgramTest):
         self.assertTrue(by_url.stdout == by_path.stdout and by_url.stdout.count("\n") == 3000, by_url.stderr)
         dump = tool("dump", node.url + "/")
         self.assertEqual(tool("load", self.directory / "copy", stdin=dump.stdout).returncode, 0, dump.stderr)
-        self.assertEqual(tool("queues", node.url, "--watch", "--count", 1).returncode, 0)
+        self.assertEqual(tool("queues", node.url, "--watch", "--limit", 1).returncode, 0)
 
     def test_refusals(self) -> None:
         node, away = self.local(), f"http://127.0.0.1:{free_port()}"
