@@ -1,4 +1,4 @@
-"""Builds RaftApply or holdfast-node at any commit, and links the programs of this folder against RaftApply."""
+"""Builds RaftApply or a program, and links the programs of this folder against RaftApply."""
 
 import json
 import os
@@ -9,6 +9,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 CACHE = ROOT / ".build-upgrade"
+NODE_TRAITS = ["--traits", "Etcd,ServiceLifecycleSupport"]
 
 
 def build(commit: str | None) -> Path:
@@ -21,18 +22,20 @@ def build(commit: str | None) -> Path:
     return scratch / "release"
 
 
-def build_node(commit: str | None) -> Path:
-    """Builds holdfast-node at a commit, or in the working tree for None; returns the program."""
-    options = ["--product", "holdfast-node", "--traits", "Etcd,ServiceLifecycleSupport"]
-    if not commit:
-        swift_build(ROOT, ROOT / ".build-etcd", *options)
-        return ROOT / ".build-etcd/debug/holdfast-node"
+def build_program(product: str) -> Path:
+    """Builds holdfast or holdfast-node in the working tree; returns the program."""
+    swift_build(ROOT, ROOT / ".build-etcd", "--product", product, *NODE_TRAITS)
+    return ROOT / ".build-etcd/debug" / product
+
+
+def build_node(commit: str) -> Path:
+    """Builds holdfast-node at a commit; returns the program."""
     source = export(commit)
     program = source.with_name("holdfast-node")
     if not program.exists():
         # The build with the server's dependencies is large, so only the program is kept.
         scratch = source / ".build-etcd"
-        swift_build(source, scratch, *options)
+        swift_build(source, scratch, "--product", "holdfast-node", *NODE_TRAITS)
         (scratch / "debug/holdfast-node").rename(program)
         shutil.rmtree(scratch)
     return program
@@ -68,11 +71,6 @@ def objects(module: Path) -> list[Path]:
     return [module / f"{Path(source).name}.o" for source in json.loads(outputs.read_text()) if source]
 
 
-def has_committed_appends(built: Path) -> bool:
-    """Whether a finished build has RaftPlug.apply(appending:to:at:time:), which came together with checkAppend."""
-    return b"checkAppend" in raft_apply_module(built).read_bytes()
-
-
 def raft_apply_module(built: Path) -> Path:
     module = built / "Modules/RaftApply.swiftmodule"
     if not module.exists():
@@ -80,10 +78,10 @@ def raft_apply_module(built: Path) -> Path:
     return module
 
 
-def link(folder: str, built: Path, program: Path, *flags: str) -> Path:
+def link(folder: str, built: Path, program: Path) -> Path:
     """Compiles the Swift files of a folder against a finished build, and returns the program."""
     imports = raft_apply_module(built).parent
-    command = ["swiftc", "-swift-version", "6", "-wmo", "-module-name", folder, "-I", str(imports), *flags]
+    command = ["swiftc", "-swift-version", "6", "-wmo", "-module-name", folder, "-I", str(imports)]
     # The names of the modules differ between releases, so they come from SwiftPM's description of the build.
     description = json.loads((built / "description.json").read_text())
     (compilation,) = (each for each in description["swiftCommands"].values() if each["moduleName"] == "RaftApply")

@@ -5,17 +5,15 @@ decide who leads and whose snapshot a member installs.
 """
 
 import asyncio
+import base64
 import itertools
+import json
 import shutil
 import time
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-TIMEOUT_SECONDS = 120
-
-
-class Failure(Exception):
-    """The cluster has broken a promise."""
+from upgrade_checks import TIMEOUT_SECONDS, Failure, ancient_report, ask_socket, check
 
 
 class Stopped(Exception):
@@ -50,9 +48,17 @@ class Engine:
         # The entries that the leaders have replayed.
         self.delivered: set[QueueEntry] = set()
 
+    @property
+    def running(self) -> list["Member"]:
+        return [member for member in self.members if member.is_running]
+
     def commit_proposal(self, entry: str) -> None:
         """Commits an entry that a plug has proposed."""
         self.commit("apply", entry)
+
+    def plant_report(self, version: int) -> None:
+        note = {"report": {"_0": ancient_report(version), "leads": False}}
+        self.commit_proposal(base64.b64encode(b"\0" + json.dumps(note).encode()).decode())
 
     def commit_write(self, key: str) -> None:
         """Commits an entry of the application, for which each member calls apply(appending:to:at:time:)."""
@@ -63,9 +69,8 @@ class Engine:
         self.broadcast(self.log[-1])
 
     def broadcast(self, line: str) -> None:
-        for member in self.members:
-            if member.is_running:
-                member.send(line)
+        for member in self.running:
+            member.send(line)
 
 
 class Member:
@@ -76,7 +81,12 @@ class Member:
     def __init__(self, name: str, engine: Engine) -> None:
         self.name = name
         self.engine = engine
+        self.directory = engine.directory / name
         self.is_running = False
+        # False while the member is expected to refuse changes, or to stop.
+        self.takes_changes = True
+        # The code of the error with which the plug has stopped.
+        self.failure: str | None = None
         self.batches = 0
         self.snapshot: Path | None = None
         self.snapshot_index = 0
@@ -89,6 +99,7 @@ class Member:
     async def start(self, program: Path) -> None:
         """Starts the process and, as real engines do, restores its snapshot and redelivers the later entries."""
         self.program = program
+        self.failure = None
         with (self.engine.directory / f"{self.name}.log").open("ab") as log:
             pipe = asyncio.subprocess.PIPE
             self.process = await asyncio.create_subprocess_exec(
@@ -114,14 +125,33 @@ class Member:
         self.process.stdin.close()
         await asyncio.wait_for(self.reader, TIMEOUT_SECONDS)
 
-    async def rebuild_from(self, donor: "Member") -> None:
-        """Deletes this member's store, so that it has the earlier entries only through a new snapshot of the donor."""
+    async def restart(self, program: Path) -> None:
         await self.stop()
-        shutil.rmtree(self.engine.directory / self.name)
+        await self.start(program)
+
+    async def take_snapshot_of(self, donor: "Member") -> None:
+        """From its next start on, this member gets a new snapshot of the donor instead of the entries so far."""
         self.snapshot_index = len(self.engine.log)
         self.snapshot = self.engine.directory / f"{self.name}.snapshot"
         await donor.request(f"snapshot ./{self.snapshot.name}")
+
+    async def rebuild_from(self, donor: "Member | None") -> None:
+        """Deletes this member's store. It recovers from a snapshot of the donor, or without one from the whole log."""
+        await self.stop()
+        shutil.rmtree(self.directory)
+        if donor:
+            await self.take_snapshot_of(donor)
+        else:
+            self.snapshot = None
+            self.snapshot_index = 0
         await self.start(self.program)
+
+    async def ask_socket(self, request: str) -> Any:
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while (response := await asyncio.to_thread(ask_socket, self.directory, request)) is None:
+            check(time.monotonic() < deadline, f"{self} does not listen")
+            await asyncio.sleep(0.1)
+        return response
 
     def send(self, line: str) -> None:
         assert self.process.stdin
@@ -160,5 +190,8 @@ class Member:
             self.engine.delivered.update(map(parse_entry, words))
         elif kind == "response":
             self.pending.pop(int(words[0])).set_result(" ".join(words[1:]))
+        elif kind == "stopped":
+            check(not self.takes_changes, f"{self} has stopped: {' '.join(words)}")
+            self.failure = words[0]
         elif self.is_running:
             raise Failure(f"{self}: {kind} {' '.join(words)}")
