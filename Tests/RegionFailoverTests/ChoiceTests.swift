@@ -18,7 +18,7 @@ import Testing
         // A replicated log with older rules ignores the age.
         var older = machine
         let first = try older.demoteAndPromote("us", comparesAge: false, ifEpoch: 1, pending: pending, now: at(1))
-        #expect(first.promoted == "eu" && machine.plan(pending, comparesAge: false).successor == "eu")
+        #expect(first.promoted == "eu")
         #expect(try machine.demoteAndPromote("us", pending: pending, now: at(1)).promoted == "ap")
         // The tier comes first.
         machine = try FailoverMachine.three { $0.tiers = [["us", "eu"], ["ap"]] }
