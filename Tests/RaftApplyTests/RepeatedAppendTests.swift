@@ -5,7 +5,10 @@ import TestSupport
 import Testing
 
 @Suite("Appends that redundant senders repeat", .throttled) struct RepeatedAppendTests {
-    @Test("a repetition is a duplicate on every replica, whenever each merges its blocks", arguments: Rounds.seeds(2, thorough: 8))
+    @Test(
+        "a repetition is a duplicate on every replica, whenever each merges its blocks",
+        arguments: Rounds.seeds(2, thorough: 8)
+    )
     func duplicates(seed: UInt64) async throws {
         var random = SplitMix64(seed: seed)
         let replicas = try await Replicas(MemoryLog(), count: 0)

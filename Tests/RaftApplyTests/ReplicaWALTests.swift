@@ -12,7 +12,8 @@ import Testing
         let steps: [WALCommand] = [
             .start(nonce: 8), .reset(ifLog: nil, nonce: 9), .reset(ifLog: 10, nonce: 11), .skip("a"),
             .append(.init(region: "a", log: 12, base: base, head: head, fence: 13, raisesFence: true), frames),
-            .claimed("a", log: 14, cursor), .report("a", .init(log: 15, cursor: cursor, matchesLog: false, through: nil)),
+            .claimed("a", log: 14, cursor),
+            .report("a", .init(log: 15, cursor: cursor, matchesLog: false, through: nil)),
             .report("a", .init(log: 16, cursor: cursor, matchesLog: true, through: .init(queue: 17, position: 18))),
         ]
         for command in steps.map(FailoverCommand.wal) + [.appendFromOutbox(["a", "b"], frames)] {

@@ -282,7 +282,9 @@ import Testing
         let names = try FileSystem.names(in: cluster.directory.path).sorted()
         let damaged = #expect(throws: HoldfastError.self) { try cluster.copy(backup) }
         #expect(damaged?.code == .damaged)
-        let existing = #expect(throws: HoldfastError.self) { try RaftPlug.copyForRollback(backup, to: backup, epochSeen: 1) }
+        let existing = #expect(throws: HoldfastError.self) {
+            try RaftPlug.copyForRollback(backup, to: backup, epochSeen: 1)
+        }
         #expect(existing?.code == .alreadyExists)
         #expect(try FileSystem.names(in: cluster.directory.path).sorted() == names)
         #expect(try await cluster.end())

@@ -80,7 +80,8 @@ import Testing
         await replicas.stopAll()
     }
 
-    @Test("the leader waits for a member of the previous release, and the health names it") func awaited() async throws {
+    @Test("the leader waits for a member of the previous release, and the health names it") func awaited() async throws
+    {
         let replicas = try await upgradedReplicas(from: 1, beside: versionMin)
         try await listen(replicas)
         try await advance { versions(replicas) == [versionMin] }
@@ -98,7 +99,8 @@ import Testing
         try await listen(replicas) { try await report(10, to: replicas.log) }
         let calls: [() async throws -> Void] = [
             { try await controller.append([Replicas.write(2)], to: "eu") }, { try await controller.heartbeat("eu") },
-            { try await controller.append(key: "k", value: "v", to: "eu") }, { _ = try await controller.head(of: "eu") },
+            { try await controller.append(key: "k", value: "v", to: "eu") },
+            { _ = try await controller.head(of: "eu") },
         ]
         for call in calls {
             let error = await #expect(throws: HoldfastError.self) { try await call() }

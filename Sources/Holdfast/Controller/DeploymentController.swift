@@ -196,7 +196,12 @@ public protocol DeploymentController: Sendable {
 extension DeploymentController {
     /// Fails over without reporting progress; see ``demoteAndPromote(_:to:force:ifEpoch:progress:)``.
     @discardableResult
-    public func demoteAndPromote(_ failed: RegionID, to successor: RegionID? = nil, force: Bool = false, ifEpoch: UInt64?)
+    public func demoteAndPromote(
+        _ failed: RegionID,
+        to successor: RegionID? = nil,
+        force: Bool = false,
+        ifEpoch: UInt64?
+    )
         async throws(HoldfastError) -> Promotion
     {
         try await demoteAndPromote(failed, to: successor, force: force, ifEpoch: ifEpoch) { _ in }

@@ -124,7 +124,13 @@ private struct ModelRun {
     /// Appends single writes as redundant senders do, of which one is faulty, while their small blocks are merged.
     private mutating func appendRedundantly(to region: RegionID, step: Int) async throws {
         for sequence in 1...24 as ClosedRange<UInt64> {
-            var write = OutstandingWrite(origin: "y", incarnation: UInt64(step), sequence: sequence, key: "k", value: "v")
+            var write = OutstandingWrite(
+                origin: "y",
+                incarnation: UInt64(step),
+                sequence: sequence,
+                key: "k",
+                value: "v"
+            )
             for _ in 0..<Int.random(in: 1...3, using: &random) { try await append([write], to: [region]) }
             if Int.random(in: 0..<10, using: &random) == 0 {
                 try await controller.store.transact { transaction in while transaction.mergeNextGroup() {} }

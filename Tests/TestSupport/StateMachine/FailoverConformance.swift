@@ -1,6 +1,6 @@
-package import HoldfastTesting
 internal import Holdfast
 private import HoldfastPlatform
+package import HoldfastTesting
 internal import RaftApply
 import RegionFailover
 import ReplayFormat

@@ -1,5 +1,5 @@
-internal import HoldfastTesting
 private import FoundationEssentials
+internal import HoldfastTesting
 import RaftApply
 import ReplayStore
 

@@ -1,5 +1,5 @@
-package import HoldfastTesting
 private import FoundationEssentials
+package import HoldfastTesting
 internal import RaftApply
 internal import ReplayStore
 

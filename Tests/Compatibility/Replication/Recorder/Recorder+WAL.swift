@@ -56,6 +56,8 @@ extension Recorder {
 
     func reportDelivery(to region: RegionID, log: UInt64) async throws {
         let cursor = DatabaseCursor(deployment: 9, log: log, position: Self.next)
-        try await run(.wal(.report(region, .init(log: log, cursor: cursor, matchesLog: true, through: head(of: region)))))
+        try await run(
+            .wal(.report(region, .init(log: log, cursor: cursor, matchesLog: true, through: head(of: region))))
+        )
     }
 }
