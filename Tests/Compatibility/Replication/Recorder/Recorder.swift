@@ -101,7 +101,7 @@ import Foundation
         let plug = RaftPlug(try await .open(at: "plug", cluster: Self.cluster), options: ReplicaOptions(name: "n1"))
         for entry in entries { plug.apply(entry.command, at: entry.index) }
         try plug.snapshot(to: "./snapshot")
-        try RaftPlug.copyForRollback("./snapshot", to: "./rollback", epochSeen: epoch)
+        try RaftPlug.copyForRollback("./snapshot", to: "./rollback", epochSeen: epoch ?? 0)
         await plug.close()
     }
 
