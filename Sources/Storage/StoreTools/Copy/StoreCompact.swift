@@ -199,6 +199,8 @@ package enum StoreCompact {
         let (found, rows) = try written.withSnapshot { (view) throws(HoldfastError) in
             var found = view.superblock
             found.isIncomplete = superblock.isIncomplete
+            // The copy of an old store has gained the constant feature bits.
+            found.incompatibleFeatures &= superblock.incompatibleFeatures | ~Superblock.constantFeatures
             return (found, try RowChecksums(view))
         }
         guard found == superblock else { throw verificationError("its superblock differs from the source's").at(path) }
