@@ -219,8 +219,8 @@ import Testing
         try cluster.restore(try cluster.copy(backup, epochSeen: isGiven ? 2 : 1))
         #expect(cluster.logged.count("The rollback has taken the epoch back") == (isGiven ? 0 : 2))
         // This is the repair that the message advises.
-        if !isGiven { try cluster.restore(try cluster.copy(try cluster.backUp(), epochSeen: 2)) }
-        #expect(try await controller.machine().epoch == 3)
+        if !isGiven { try cluster.restore(try cluster.copy(try cluster.backUp(), epochSeen: 3)) }
+        #expect(try await controller.machine().epoch == (isGiven ? 3 : 4))
         #expect(try await controller.statistics().allSatisfy(\.needsResync))
         try await controller.clearResync("eu")
         #expect(try await controller.machine().actingPrimary == "eu")

@@ -86,7 +86,7 @@ extension Replica {
         options.logger.error(
             """
             The rollback has taken the epoch back, so a former primary may write again; stop the writers, take a \
-            snapshot, and roll back to it with the former epoch as epochSeen
+            snapshot, and roll back to it with the former epoch plus one as epochSeen
             """,
             metadata: metadata
         )
