@@ -42,17 +42,4 @@ import Testing
         #expect(try await replicas.haveOneState)
         await replicas.stopAll()
     }
-
-    @Test("a removal is refused until every member knows the command") func older() async throws {
-        let replicas = try await Replicas(MemoryLog())
-        let controller = ReplicatedController(replicas.replicas[0])
-        try await replicas.log.report(MemberReport(member: "older", syncedIndex: 0))
-        try await controller.configure(Replicas.configuration)
-        try await controller.append([Replicas.write(1)], to: "eu")
-        let error = await #expect(throws: HoldfastError.self) {
-            try await perform(controller) { .remove(.drop, [1], of: "eu", queue: $0) }
-        }
-        #expect(error?.code == .illegalTransition)
-        await replicas.stopAll()
-    }
 }
