@@ -236,7 +236,7 @@ def check_superblock(store):
     require(b"format" in pairs, incomplete if b"incomplete" in pairs else "the superblock has no row 'format'")
     row = store.row("superblock", b"format", pairs[b"format"])
     version, incompatible = row.u32(), row.u64()  # Other versions may have other fields after these
-    require(version == 1 and incompatible <= 7, f"it has version {version} and features {incompatible:#x}, known are 1 and 7")
+    require(version == 1 and not incompatible & ~0xef, f"it has version {version} and features {incompatible:#x}, known are 1 and 0xef")
     require(b"incomplete" not in pairs, incomplete)
     rows = dict(store.rows("superblock"))
     require(rows.keys() >= {b"format", b"store", b"mode", b"queues"}, "rows of the superblock are missing")
