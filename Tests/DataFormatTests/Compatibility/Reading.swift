@@ -73,8 +73,8 @@ struct Reading {
         guard let json = try? JSON(parsing: Array(line.utf8)) else { return line }
         var fleeting = Self.fleeting
         if subcommand == "queues" || subcommand == "snapshot" { fleeting.insert("oldestMs") }
-        // This digest covers lines that name the newest format.
-        if subcommand == "dump" { fleeting.insert("digest") }
+        // A dump has the newest format, whichever release wrote the store, and its digest covers that version.
+        if subcommand == "dump" { fleeting.formUnion(["version", "digest"]) }
         return without(fleeting, json).line
     }
 

@@ -320,6 +320,8 @@ enum FormatTargets {
         let again = Dictionary(read.encoded().map { ($0.0.rawValue, $0.1) }) { first, _ in first }
         for (name, fields) in again where name != "incomplete" {
             guard read.version == Superblock.currentVersion else { return }
+            // The encoder adds the constant feature bits, which are in the last byte of the features.
+            if name == "format" { rows[name]?[11] |= UInt8(Superblock.constantFeatures) }
             try same(rows[name], fields)
         }
     }

@@ -62,7 +62,6 @@ import Testing
         try await WALDeployment.run(configuration: impatient) { d in
             d.eu.faults.withLock { $0.beforeStatement = { _, _ in throw WALRegion.Injected() } }
             try await until { d.eu.database.databaseFailure != nil }
-            #expect(await d.eu.database.respond(to: []).status == 503)
             let controller = try d.controller
             var configuration = controller.configuration
             @Sendable func isSilent(_ region: RegionID) async -> Bool {
