@@ -90,7 +90,7 @@ import Testing
         #expect(try JSONDecoder().decode(Lease.self, from: JSONEncoder().encode(lease)) == lease)
     }
 
-    @Test("the socket refuses a stale retry, except for a tool, which has checked that itself") func retry()
+    @Test("the socket refuses a stale retry unless it is forced") func retry()
         async throws
     {
         let node = try await LocalAPI()
@@ -99,10 +99,8 @@ import Testing
         let session = ControlSession(by: "a test") { target }
         let retry = ControlMessage("retry-dead", ["region": "ap", "all": true])
         #expect(try await session.respond(to: retry) { _ in }.members.optional("code") == "replaced")
-        _ = try await session.respond(
-            to: ControlMessage("hello", ["version": 1, "store": target.store.storeID.description])
-        ) { _ in }
-        #expect(try await session.respond(to: retry) { _ in }.members.optional("count") == 1)
+        let forced = ControlMessage("retry-dead", ["region": "ap", "all": true, "force": true])
+        #expect(try await session.respond(to: forced) { _ in }.members.optional("count") == 1)
         await node.backend.close()
     }
 }

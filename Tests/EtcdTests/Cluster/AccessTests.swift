@@ -148,7 +148,7 @@ struct AccessTests {
             #expect(text.contains("no TLS") == !isEncrypted && text.contains("needs no token") == !isGuarded)
             let answer =
                 #"{"member":"r1","appliedIndex":1,"lastIndex":1,"leader":"r1","epoch":1,"#
-                + #""replicas":[],"regions":[],"exposure":"\#(text)"}"#
+                + #""mode":"replicated","replicas":[],"regions":[],"exposure":"\#(text)"}"#
             let status = try JSONDecoder().decode(ClusterStatus.self, from: Data(answer.utf8))
             let problem = try #require(status.problems("http://r1:7001").first)
             #expect(problem.text.contains(text) && problem.next.contains("--http-tokens"))
