@@ -1,7 +1,7 @@
 """Compares the public Swift declarations, from the modules' symbol graphs, with the committed list.
 
-PublicAPITests runs this on its own build. With HOLDFAST_RECORD=1, it adds new declarations to the list. It never
-removes one.
+PublicAPITests runs this on its own build. With HOLDFAST_RECORD=1, it rewrites the list, whose diff then shows a
+reviewer what the change means for programs.
 """
 
 import argparse
@@ -57,15 +57,14 @@ def main() -> int:
     with tempfile.TemporaryDirectory() as directory:
         current = extract(modules, options.build.resolve(), pathlib.Path(directory))
     listed = set(LIST.read_text().splitlines())
-    if os.environ.get("HOLDFAST_RECORD"):
-        listed |= current
-        LIST.write_text("".join(f"{line}\n" for line in sorted(listed)))
-
     expected = {line for line in listed if line.split()[0] not in disabled}
     if "ServiceLifecycleSupport" not in options.trait:
         expected = {line for line in expected if not line.endswith(": conforms to Service")}
+    if os.environ.get("HOLDFAST_RECORD"):
+        LIST.write_text("".join(f"{line}\n" for line in sorted(listed - expected | current)))
+        return 0
     if missing := sorted(expected - current):
-        print("Programs may use these. Keep them, if need be as deprecated:", *missing, sep="\n", file=sys.stderr)
+        print("These are gone. If the manual shows one, its calls must still compile:", *missing, sep="\n", file=sys.stderr)
     if new := sorted(current - listed):
         print("These are new. Add them to the list with HOLDFAST_RECORD=1:", *new, sep="\n", file=sys.stderr)
     return 1 if missing or new else 0
