@@ -103,7 +103,9 @@ def acknowledge(session: Session) -> None:
 @action(Topic.EDITS, "holdfast drain", "POST /drain")
 def drain(session: Session, name: str = "") -> None:
     region, count = backlog(session), session.dice.choice([1, 5, 100])
-    result = session.apply(session.command(name or session.action, session.node.directory, region=region, max=count))
+    name = name or session.action
+    limit = {"max" if name.startswith("POST") else "limit": count}
+    result = session.apply(session.command(name, session.node.directory, region=region, **limit))
     rows = result.fields.get("entries", []) if session.is_route else result.rows
     session.notices(region).removed |= {Write.decode(row) for row in rows}
     if session.is_route and not result.is_certain:
