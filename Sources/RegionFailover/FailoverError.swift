@@ -107,12 +107,13 @@ extension FailoverError {
         )
     }
 
-    static func noSecondaryAvailable(failed: RegionID) -> Self {
-        Self(
+    static func noSecondaryAvailable(failed: RegionID, reason: String?) -> Self {
+        let advice =
+            "The successor must be a healthy or recovering secondary that is in a tier. Restore the heartbeats of a "
+            + "secondary, or readmit a demoted region."
+        return Self(
             code: .noSecondaryAvailable,
-            message: "No region can take over from '\(failed)', which stays the acting primary. The successor must be "
-                + "a healthy or recovering secondary that is in a tier. Restore the heartbeats of a secondary, or "
-                + "readmit a demoted region.",
+            message: "No region can take over from '\(failed)', which stays the acting primary. \(reason ?? advice)",
             region: failed
         )
     }

@@ -26,7 +26,7 @@ extension FailoverMachine {
     /// - Returns: The ``Closing/number`` of the pending change.
     /// - Throws: ``FailoverError`` with `staleEpoch`, `unknownRegion`, `needsResync` or `illegalTransition`. The last
     ///   means that the target is not eligible, the primary is not live, another change is pending, the target's replay
-    ///   is paused, or leases are in use and the target has dead letters.
+    ///   is paused, or the target has dead letters.
     public mutating func closeForHandover(
         to target: RegionID,
         withinMilliseconds: Int64,
@@ -47,6 +47,7 @@ extension FailoverMachine {
     ///   - kind: A requested or an automatic failover. An automatic one requires a suspect primary, and can replace
     ///     only a switchover.
     ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
+    ///   - pending: The summary of each region's queue.
     ///   - now: The time of the change.
     /// - Returns: The ``Closing/number`` of the pending change.
     /// - Throws: ``FailoverError`` with the codes of ``demoteAndPromote(_:to:force:ifEpoch:pending:now:)``, or with
@@ -55,6 +56,7 @@ extension FailoverMachine {
         of failed: RegionID,
         _ kind: Closing.Kind,
         ifEpoch: UInt64? = nil,
+        pending: [RegionID: QueueSummary] = [:],
         now: Timestamp
     ) throws(FailoverError) -> UInt64 {
         let old = regions[try findPrimary(failed, ifEpoch)]
@@ -69,7 +71,7 @@ extension FailoverMachine {
                 "Automatic failover replaces only a suspect primary. Request the failover explicitly."
             )
         }
-        _ = try successor(for: kind, [:])
+        _ = try successor(for: kind, hasLegacyRules ? [:] : pending)
         return close(kind, 0, now)
     }
 
@@ -138,6 +140,8 @@ extension FailoverMachine {
         guard !queue.isPaused else {
             throw .illegalTransition(new, attempted: "switchover", "Its replay is paused: resume it first.")
         }
+        if let error = incompleteness(of: target, pending) { throw error }
+        // The remaining checks are those of the legacy rules.
         guard queue.dead == 0 || !leases.needsClosing else {
             throw .illegalTransition(
                 new,
@@ -184,7 +188,7 @@ extension FailoverMachine {
     private func successor(for kind: Closing.Kind, _ pending: [RegionID: QueueSummary]) throws(FailoverError) -> Int {
         if case .failover(let region?, let force) = kind { return try findSuccessor(region, force: force, pending) }
         guard let best = candidates(pending, comparesAge: true).first else {
-            throw noSuccessor
+            throw noSuccessor(pending)
         }
         return best
     }

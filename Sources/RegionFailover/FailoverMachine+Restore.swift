@@ -20,10 +20,4 @@ extension FailoverMachine {
         pending[region]?.needsResync = false
         return try replace(actingPrimaryIndex, by: try find(region), pending, now).events
     }
-
-    /// The error for a failover that finds no eligible region.
-    var noSuccessor: FailoverError {
-        guard leases.awaitsPrimary else { return .noSecondaryAvailable(failed: actingPrimary) }
-        return FailoverError(code: .noSecondaryAvailable, message: Self.namingAdvice, region: actingPrimary)
-    }
 }

@@ -12,9 +12,10 @@ public import ReplayStore
 public protocol DeploymentController: Sendable {
     /// Demotes the acting primary, and promotes the best secondary or one that you name.
     ///
-    /// ``RegionFailoverController/plan()`` shows which region is best, and which writes it is missing. Outstanding
-    /// writes and dead letters do not prevent a promotion; ``Promotion/pending`` reports their number. With leases, the
-    /// call first waits until the old primary's leases have expired. See `Documentation/Leases.md`.
+    /// ``RegionFailoverController/plan()`` shows which region is best, and which writes it is missing. A region that
+    /// is marked `needsResync` or has dead letters is promoted only with `force`. If the old primary has had a lease,
+    /// the call first waits until that has expired. Otherwise it waits while a replay delivers the successor's queue.
+    /// See `Documentation/Failover.md`.
     ///
     /// ```swift
     /// let epoch = controller.epoch
@@ -28,12 +29,13 @@ public protocol DeploymentController: Sendable {
     /// - Parameters:
     ///   - failed: The acting primary, in any state of health.
     ///   - successor: A secondary; nil for the best one.
-    ///   - force: Whether the successor may be silent, or in no tier.
+    ///   - force: Whether the successor may be silent, in no tier, or marked, or have dead letters.
     ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
-    ///   - progress: Called once a second while the old primary may still hold a lease.
+    ///   - progress: Called once a second while the failover waits.
     /// - Returns: Both regions and the new epoch. Pass the epoch as a fencing token to every system that must reject
     ///   the old primary.
-    /// - Throws: ``HoldfastError``, with `staleEpoch`, `unknownRegion`, `illegalTransition` or `noSecondaryAvailable`.
+    /// - Throws: ``HoldfastError``, with `staleEpoch`, `unknownRegion`, `illegalTransition`, `needsResync` or
+    ///   `noSecondaryAvailable`.
     @discardableResult
     func demoteAndPromote(
         _ failed: RegionID,
@@ -68,10 +70,7 @@ public protocol DeploymentController: Sendable {
     /// await clients.redirect(to: promotion.promoted, epoch: promotion.epoch)
     /// ```
     ///
-    /// With leases, the target must have no dead letters. Without leases, dead letters do not prevent the switchover,
-    /// although the target has not received them; ``Promotion/pending`` reports their number. Queue them again with
-    /// ``RegionFailoverController/retryDeadLetters(_:_:)``, or drop them with
-    /// ``RegionFailoverController/dropDeadLetters(_:_:)``.
+    /// The target must not be marked `needsResync`, and must have no dead letters.
     ///
     /// - Parameters:
     ///   - region: A live secondary.

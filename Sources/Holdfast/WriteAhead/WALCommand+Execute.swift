@@ -17,24 +17,28 @@ extension WALCommand {
             // The reset would clear the mark, although the log cannot supply writes from before its start.
             let marked = try transaction.summaries(now: now).filter(\.value.needsResync).keys.min()
             if let marked, version >= FailoverCommand.requeueVersion { throw .lacksEarlierWrites(marked) }
-            return .events(try transaction.reset(WALState(store: transaction.storeID), nonce: nonce, now: now))
+            return .events(
+                try transaction.reset(WALState(store: transaction.storeID), nonce: nonce, now: now, version: version)
+            )
         }
         switch self {
         case .start: return .events([])
         case .stop: return .events(try transaction.stop(wal, now: now, version: version))
         case .reset(let expected, let nonce):
-            return .events(expected ?? wal.id == wal.id ? try transaction.reset(wal, nonce: nonce, now: now) : [])
+            return .events(
+                expected ?? wal.id == wal.id ? try transaction.reset(wal, nonce: nonce, now: now, version: version) : []
+            )
         case .append(let append, let frames):
             return .count(try transaction.append(append, frames, to: wal, now: now), isLast: true)
         case .skip(let region):
             try transaction.checkSkip(region, wal)
             wal.skipped.insert(region)
-            return .events(try transaction.continueReset(wal, now: now))
+            return .events(try transaction.continueReset(wal, now: now, version: version))
         case .claimed(let region, let log, let cursor):
             _ = try transaction.queue(region)
             guard log == wal.id, wal.head == nil, !wal.isStale else { return .events([]) }
             wal.cursors[region] = cursor
-            return .events(try transaction.continueReset(wal, now: now))
+            return .events(try transaction.continueReset(wal, now: now, version: version))
         case .verify:
             var report = try transaction.comparisonReport()
             report.requested &+= 1
@@ -98,7 +102,7 @@ extension StoreTransaction {
         // A database commits only entries that the store has accepted. So if it is ahead of the log's head, the store
         // was rolled back, and the log must be reset (R9).
         if report.cursor.log == wal.id, report.cursor.position.index > head.index {
-            return try reset(wal, nonce: report.cursor.position.tag, now: now)
+            return try reset(wal, nonce: report.cursor.position.tag, now: now, version: version)
         }
         var events: [FailoverEvent] = []
         if report.matchesLog, let place = report.through {
@@ -155,7 +159,8 @@ extension StoreTransaction {
     }
 
     /// Starts a reset: gives the log a new ID, and clears its head, the queues and the resync flags (R9).
-    fileprivate mutating func reset(_ old: WALState, nonce: UInt64, now: Timestamp) throws(HoldfastError)
+    fileprivate mutating func reset(_ old: WALState, nonce: UInt64, now: Timestamp, version: UInt32)
+        throws(HoldfastError)
         -> [FailoverEvent]
     {
         var wal = WALState(store: storeID)
@@ -186,7 +191,9 @@ extension StoreTransaction {
 
     /// Stores the progress of a reset, and finishes it once the database of every region that is not skipped follows
     /// the new log (R9).
-    fileprivate mutating func continueReset(_ wal: WALState, now: Timestamp) throws(HoldfastError) -> [FailoverEvent] {
+    fileprivate mutating func continueReset(_ wal: WALState, now: Timestamp, version: UInt32) throws(HoldfastError)
+        -> [FailoverEvent]
+    {
         var wal = wal
         let needed = regions.filter { !wal.skipped.contains($0) }
         if wal.deployment == 0, needed.allSatisfy({ wal.cursors[$0] != nil }) {
@@ -211,7 +218,7 @@ extension StoreTransaction {
             events += try setNeedsResync(!advanced.contains(region), of: region, now: now)
             markDirty(try queue(region))
         }
-        let promotion = try decide(now: now) { (machine, _) throws(FailoverError) in
+        let promotion = try decide(now: now, version: version) { (machine, _) throws(FailoverError) in
             .events(try machine.promote(oneOf: advanced, now: now))
         }
         return events + promotion.events

@@ -99,7 +99,8 @@ extension Diagnostics {
         // `checkUnqueued` has already given the same remedy, together with the cause.
         let isExplained = state.hasUnqueuedWrites(for: queue.region)
         if problems.contains(.needsResync), !state.machine.leases.awaitsPrimary, !isExplained {
-            let message = "Writes for this region are missing, so replay alone cannot bring it up to date."
+            let message =
+                "Writes for this region are missing, so replay alone cannot bring it up to date. No failover chooses it."
             let action = advice("region clear-resync", "--region \(queue.region)", state)
             warn(queue, message, "First copy the data to it. \(action)")
         }
@@ -110,7 +111,9 @@ extension Diagnostics {
             warn(queue, "Entries that this region never received: \(gone.text).", "Run: holdfast lost \(rest)")
         }
         if problems.contains(.deadLetters) {
-            let message = "This region has \(counted(queue.dead, "dead letter")): writes that were rejected or parked."
+            let message =
+                "This region has \(counted(queue.dead, "dead letter")): writes that were rejected or parked. No failover "
+                + "chooses it."
             warn(queue, message, "Run: holdfast dlq list \(rest)")
         }
     }

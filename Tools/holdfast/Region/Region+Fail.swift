@@ -8,14 +8,14 @@ extension Region {
             commandName: "fail",
             abstract: "Declare the acting primary failed, and promote the next region.",
             discussion: """
-                Run 'holdfast region plan' first to see which region will be promoted. Queued writes and dead letters \
-                do not block the promotion; the output reports how many there are. The new epoch is a fencing token: \
-                pass it to every system that must reject requests from the old primary.
+                Run 'holdfast region plan' first to see which region will be promoted. A region that is marked \
+                needsResync or has dead letters is promoted only with --force. The new epoch is a fencing token: pass \
+                it to every system that must reject requests from the old primary.
 
-                If leases are enabled, the command waits for the old primary's leases to expire, and meanwhile prints \
-                the number of the pending failover (its 'closing' number). To skip the wait, power the old primary off \
-                after that number has appeared, and then run the command a second time with --primary-is-off and that \
-                number.
+                If the old primary has had a lease, the command waits until that has expired. Otherwise it waits while \
+                a replay delivers the successor's queue. Meanwhile it prints the number of the pending failover (its \
+                'closing' number). To skip the wait, power the old primary off after that number has appeared, and \
+                then run the command a second time with --primary-is-off and that number.
 
                 Examples:
                   holdfast region fail ./store --region us-east-1 --if-epoch 1
@@ -31,7 +31,9 @@ extension Region {
             transform: regionArgument
         )
         var successor: RegionID?
-        @Flag(help: "With --to: promote the region even if it has missed its heartbeats or is in no tier.")
+        @Flag(
+            help: "With --to: promote the region even if it lacks writes, has missed its heartbeats or is in no tier."
+        )
         var force = false
         @Option(
             help: ArgumentHelp(

@@ -178,7 +178,7 @@ extension ClusterStatus {
                 return Problem(
                     .silent,
                     text: "\(silence), and no other region can be promoted.",
-                    advice: "repair a region, then send a heartbeat for it: POST /heartbeat?region=NAME"
+                    advice: "see what each region lacks with 'holdfast region plan'"
                 )
             }
             return Problem(
