@@ -124,6 +124,9 @@ public protocol DeploymentController: Sendable {
 
     /// Replaces the configuration of the deployment, and adds and removes regions accordingly.
     ///
+    /// A new region starts with the mark `needsResync` if the deployment has ever accepted a write. Copy the data to
+    /// it, and then call ``clearResync(_:)``.
+    ///
     /// Removing a region also removes its queue. If the queue still has entries or dead letters, this needs `force`.
     /// They are lost then, and the store keeps only their number and their positions.
     ///

@@ -8,11 +8,11 @@ extension Region {
             commandName: "add",
             abstract: "Add a region with an empty queue.",
             discussion: """
-                The region starts as a healthy secondary, and receives only the writes that are queued for it from now \
-                on, so you must copy the existing data to it by other means. If the deployment has failover tiers, the \
-                new region is in none of them: add it with 'region failover --tiers' to make it a candidate for \
-                primary. Its queue is unlimited until you set limits with 'region limits'. Adding a region that \
-                already exists changes nothing.
+                The region receives only the writes that are queued for it from now on. If the deployment has accepted \
+                writes before, the region therefore starts with the flag needsResync: copy the existing data to it, \
+                and then run 'region clear-resync'. If the deployment has failover tiers, the new region is in none of \
+                them: add it with 'region failover --tiers' to make it a candidate for primary. Its queue is unlimited \
+                until you set limits with 'region limits'. Adding a region that already exists changes nothing.
 
                 Example:
                   holdfast region add ./store --region sa-east-1
