@@ -171,6 +171,13 @@ public protocol DeploymentController: Sendable {
     @discardableResult
     func resume(_ region: RegionID) async throws(HoldfastError) -> [FailoverEvent]
 
+    /// Sets the resync flag of a region that has lost data, so that it is neither promoted nor readmitted.
+    ///
+    /// - Returns: The event; none if the flag was set already.
+    /// - Throws: ``HoldfastError``, with `unknownRegion`, or with `illegalTransition` under write-ahead replication.
+    @discardableResult
+    func markResync(_ region: RegionID) async throws(HoldfastError) -> [FailoverEvent]
+
     /// Clears the resync flag of a region, after the region has been brought up to date by other means.
     ///
     /// The flag means that the region is missing writes that replay cannot deliver. Neither a promotion nor a forced

@@ -215,6 +215,11 @@ extension RegionFailoverController: DeploymentController {
     }
 
     @discardableResult
+    public func markResync(_ region: RegionID) async throws(HoldfastError) -> [FailoverEvent] {
+        try await commit(.markResync(region)).events
+    }
+
+    @discardableResult
     public func clearResync(_ region: RegionID) async throws(HoldfastError) -> [FailoverEvent] {
         try await commit(.clearResync(region)).events
     }

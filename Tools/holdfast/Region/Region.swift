@@ -13,8 +13,8 @@ struct Region: ParsableCommand {
             """,
         subcommands: [
             Status.self, Plan.self, Fail.self, Heartbeat.self, Readmit.self, Switchover.self, Pause.self, Resume.self,
-            ClearResync.self, Limits.self, Replay.self, LeaseTime.self, Follow.self, Add.self, Remove.self,
-            Failover.self,
+            MarkResync.self, ClearResync.self, Limits.self, Replay.self, LeaseTime.self, Follow.self, Add.self,
+            Remove.self, Failover.self,
         ]
     )
 
