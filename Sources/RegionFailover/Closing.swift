@@ -8,8 +8,8 @@
 /// time. The promotion comes earlier only if an operator asserts that the old primary is off.
 ///
 /// A switchover (``Kind/handover(to:)``) must also lose no write. After the leases have expired, it waits until the old
-/// primary confirms that all its writes are in the queues, and until the target's queue is empty. Without leases, a
-/// switchover waits only for the queue.
+/// primary confirms that all its writes are in the queues, and until the target's queue is empty. Without a configured
+/// lease duration, the confirmation is needed only if a keeper of the old primary asks for a lease meanwhile.
 ///
 /// At most one change is pending at a time. It is part of the machine's stored state, so if the process that drives it
 /// crashes, the controller later completes a failover or aborts a switchover. An aborted change leaves the primary and
@@ -48,6 +48,8 @@ public struct Closing: Sendable, Hashable {
     ///
     /// A failover does not use this deadline: each process times the expiry of the leases on its own clock.
     public var deadline: Timestamp
+    /// Whether this switchover needs no confirmation, because the old primary seems to run no keeper any more.
+    package var waivesConfirmation = false
 
     package init(number: UInt64, kind: Kind, stage: Stage, deadline: Timestamp) {
         (self.number, self.kind, self.stage, self.deadline) = (number, kind, stage, deadline)
@@ -69,21 +71,18 @@ public struct Closing: Sendable, Hashable {
 /// The lease state of a failover machine: the longest lease of the epoch, and the pending change of primary.
 ///
 /// A lease is a time-limited permission for the primary to accept writes without asking the controller each time. The
-/// machine records neither the holders nor the expiry times, so a renewal does not change this record. Instead, a
-/// change of primary stops all grants and then waits for the longest lease that can have been granted in this epoch,
-/// plus a safety margin. See ``Closing`` for the protocol.
+/// machine records neither the holders nor the expiry times, so only the first grant of an epoch can change this record.
+/// Instead, a change of primary stops all grants and then waits for the longest lease that can have been granted in
+/// this epoch, plus a safety margin. See ``Closing`` for the protocol.
 public struct LeaseRecord: Sendable, Hashable {
-    /// The duration of the leases that are granted while leases are turned off in the configuration, in milliseconds.
-    ///
-    /// A change of primary does not wait for these leases. Regions still renew them, so that leases can be turned on in
-    /// a running deployment.
-    public static let offMilliseconds: Int64 = 1000
+    /// The duration of a lease if the configuration has none, in milliseconds.
+    public static let defaultMilliseconds: Int64 = 1000
 
     /// The pending change of primary; nil if there is none.
     public package(set) var closing: Closing?
     /// The number of the most recent change of primary that began with a ``Closing``; 0 before the first.
     public package(set) var closings: UInt64 = 0
-    /// The longest lease duration of this epoch, in milliseconds; 0 if leases have been off for the whole epoch.
+    /// The longest lease duration of this epoch, in milliseconds; 0 if none is configured or has been granted.
     public package(set) var longestMilliseconds: Int64 = 0
     /// Whether the state was restored from before a change of primary, and nobody has named the right primary yet.
     ///
@@ -91,12 +90,22 @@ public struct LeaseRecord: Sendable, Hashable {
     /// no failover chooses a successor, until ``FailoverMachine/clearResync(_:pending:now:)`` or a forced failover names
     /// the region with the newest data.
     public package(set) var awaitsPrimary = false
+    /// How many positions the primary's queue had assigned at its promotion; the entries among them are its backlog.
+    ///
+    /// Unlike a position, a count stays valid when a rollback shifts the queue. It is nil for the first primary, and for
+    /// one that was promoted under the legacy rules.
+    package var backlogPositions: UInt64?
+    /// The regions that have sent a heartbeat of their own since the last promotion; nil once the primary has.
+    package var heardSincePromotion: Set<RegionID>?
 
     /// Creates the record of a deployment without leases.
     public init() {}
 
     /// Whether a lease may be outstanding, so that the primary can only change in two phases.
     public var needsClosing: Bool { longestMilliseconds > 0 }
+
+    /// Whether the pending switchover must wait until the old primary has confirmed that its writes are in the queues.
+    package var needsConfirmation: Bool { needsClosing && closing?.waivesConfirmation != true }
 
     /// How long to wait between the commit of a ``Closing`` and the promotion, in milliseconds.
     ///

@@ -7,13 +7,33 @@
 extension FailoverMachine {
     /// The duration of the lease to grant to a region now, in milliseconds; nil if the request must be refused.
     ///
-    /// Only the primary gets a lease, and only while no change of primary is pending. Grant a lease only from a
-    /// linearizable read, that is, from state that includes every command committed before the request arrived. A stale
-    /// replica could otherwise grant one after a change of primary has begun.
+    /// Only the primary gets a lease, only after ``recordKeeper(in:)``, and only while no change of primary is pending.
+    /// Grant a lease only from a linearizable read, that is, from state that includes every command committed before the
+    /// request arrived. A stale replica could otherwise grant one after a change of primary has begun.
     public func lease(for region: RegionID) -> Int64? {
         guard region == actingPrimary, leases.closing == nil, !leases.awaitsPrimary else { return nil }
-        return configuration.leaseMilliseconds ?? LeaseRecord.offMilliseconds
+        guard leases.needsClosing || hasLegacyRules else { return nil }
+        return configuration.leaseMilliseconds ?? LeaseRecord.defaultMilliseconds
     }
+
+    /// Records that a region asks for a lease, so that a change of primary waits for its keeper.
+    ///
+    /// This has an effect only without a configured lease duration, and only for the primary's first request in an
+    /// epoch or during a switchover.
+    public mutating func recordKeeper(in region: RegionID) {
+        guard hasUnrecordedKeeper(in: region) else { return }
+        leases.closing?.waivesConfirmation = false
+        leases.longestMilliseconds = max(leases.longestMilliseconds, LeaseRecord.defaultMilliseconds)
+    }
+
+    /// Whether ``recordKeeper(in:)`` would change the state.
+    package func hasUnrecordedKeeper(in region: RegionID) -> Bool {
+        guard region == actingPrimary, !leases.awaitsPrimary, !hasLegacyRules else { return false }
+        return leases.closing?.waivesConfirmation ?? !leases.needsClosing
+    }
+
+    /// Records how many positions the queue of a region that has just been promoted had assigned.
+    package mutating func recordBacklog(positions: UInt64) { leases.backlogPositions = positions }
 
     /// Begins a planned switchover, and stops granting leases.
     ///
@@ -37,7 +57,11 @@ extension FailoverMachine {
         try checkEpoch(ifEpoch)
         try checkHandover(to: target, pending)
         if let closing = leases.closing { throw refusal(during: closing, "switchover") }
-        return close(.handover(to: target), withinMilliseconds, now)
+        let number = close(.handover(to: target), withinMilliseconds, now)
+        // A keeper that has run once and was then removed must not block every later switchover.
+        leases.closing?.waivesConfirmation =
+            !hasLegacyRules && leases.needsClosing && configuration.leaseMilliseconds == nil
+        return number
     }
 
     /// Begins a failover, which replaces any pending change, and stops granting leases.
@@ -111,7 +135,7 @@ extension FailoverMachine {
     ) throws(FailoverError) -> Promotion? {
         let closing = try closing(number)
         if case .handover(let target) = closing.kind {
-            guard closing.stage == .confirmed || !leases.needsClosing else {
+            guard closing.stage == .confirmed || !leases.needsConfirmation else {
                 throw refusal(during: closing, "The promotion")
             }
             try checkHandover(to: target, pending)

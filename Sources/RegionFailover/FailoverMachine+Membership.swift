@@ -113,7 +113,7 @@ extension FailoverMachine {
         advance(to: now)
         guard new != configuration else { return [] }
         if new.leaseMilliseconds != configuration.leaseMilliseconds {
-            let lengths = [new, configuration].map { $0.leaseMilliseconds ?? LeaseRecord.offMilliseconds }
+            let lengths = [new, configuration].map { $0.leaseMilliseconds ?? LeaseRecord.defaultMilliseconds }
             leases.longestMilliseconds = lengths.reduce(leases.longestMilliseconds, max)
         }
         let added = new.regions.filter { index(of: $0) == nil }.sorted()

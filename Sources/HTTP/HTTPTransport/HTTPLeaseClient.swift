@@ -64,7 +64,10 @@ public struct HTTPLeaseClient: Sendable {
     private func address(for request: LeaseRequest) -> String {
         let parts = controller.text.prefix { $0 != "#" }.split(separator: "?", maxSplits: 1).map(String.init)
         let base = String((parts.first ?? "").reversed().drop { $0 == "/" }.reversed())
-        let own = ["region=\(request.region)", "process=\(request.process)", request.drained.map { "drained=\($0)" }]
+        let own = [
+            "region=\(request.region)", "process=\(request.process)", request.drained.map { "drained=\($0)" },
+            request.waitsForBacklog ? nil : "waitsForBacklog=false",
+        ]
         return "\(base)/lead?" + (parts.dropFirst() + own.compactMap(\.self)).joined(separator: "&")
     }
 }

@@ -32,17 +32,28 @@ public struct LeaseRequest: Sendable, Hashable {
     ///
     /// With it, the process asserts that it has stopped writing and that all its writes are in the queues.
     public var drained: UInt64?
+    /// Whether a promoted region gets a lease only after it has received the writes of the previous primary.
+    public var waitsForBacklog: Bool
 
     /// Creates a request.
-    public init(region: RegionID, process: UInt64, drained: UInt64? = nil) {
-        (self.region, self.process, self.drained) = (region, process, drained)
+    public init(region: RegionID, process: UInt64, drained: UInt64? = nil, waitsForBacklog: Bool = true) {
+        self.region = region
+        self.process = process
+        self.drained = drained
+        self.waitsForBacklog = waitsForBacklog
     }
 
-    package var members: JSONFields { ["region": region, "process": process, "drained": drained] }
+    package var members: JSONFields {
+        ["region": region, "process": process, "drained": drained, "waitsForBacklog": waitsForBacklog ? nil : false]
+    }
 
     package init(_ members: JSONFields) throws(JSONError) {
-        let (region, process): (RegionID, UInt64?) = (try members.required("region"), try members.optional("process"))
-        self.init(region: region, process: process ?? 0, drained: try members.optional("drained"))
+        self.init(
+            region: try members.required("region"),
+            process: try members.optional("process") ?? 0,
+            drained: try members.optional("drained"),
+            waitsForBacklog: try members.optional("waitsForBacklog") ?? true
+        )
     }
 }
 
@@ -60,26 +71,44 @@ public struct Lease: Sendable, Hashable {
     public var closing: UInt64?
     /// Whether the controller asks the process to confirm the pending switchover with ``LeaseRequest/drained``.
     public var asksDrained: Bool
-    /// The number of entries queued for the primary, as long as some are from before its promotion; otherwise nil.
-    var backlog: UInt64?
+    /// How many writes from before its promotion the primary has not received; nil if there are none.
+    ///
+    /// The lease is refused meanwhile, unless the request has turned ``LeaseRequest/waitsForBacklog`` off.
+    public var backlog: UInt64?
 
     /// Creates a response from the values that your transport has received.
-    public init(lead: Lead, validMilliseconds: Int64, againMilliseconds: Int64, closing: UInt64?, asksDrained: Bool) {
-        (self.lead, self.closing, self.asksDrained) = (lead, closing, asksDrained)
-        (self.validMilliseconds, self.againMilliseconds) = (validMilliseconds, againMilliseconds)
+    public init(
+        lead: Lead,
+        validMilliseconds: Int64,
+        againMilliseconds: Int64,
+        closing: UInt64?,
+        asksDrained: Bool,
+        backlog: UInt64? = nil
+    ) {
+        self.lead = lead
+        self.validMilliseconds = validMilliseconds
+        self.againMilliseconds = againMilliseconds
+        self.closing = closing
+        self.asksDrained = asksDrained
+        self.backlog = backlog
     }
 
-    /// Creates the response to a lease request from `region`, given the failover state in `machine`.
-    package init(_ machine: FailoverMachine, for region: RegionID) {
-        let (length, closing) = (
-            machine.configuration.leaseMilliseconds ?? LeaseRecord.offMilliseconds, machine.leases.closing
-        )
-        (lead, validMilliseconds, self.closing) = (Lead(machine), machine.lease(for: region) ?? 0, closing?.number)
+    /// Creates the response to a request, given the failover state in `machine`.
+    package init(_ machine: FailoverMachine, for request: LeaseRequest, backlog: UInt64?) {
+        let closing = machine.leases.closing
+        let length = machine.configuration.leaseMilliseconds ?? LeaseRecord.defaultMilliseconds
+        let waits = backlog != nil && request.waitsForBacklog
         // Requests double as heartbeats, so they must be frequent enough for the failure detector too. While a change
-        // is pending, writers are blocked until a response grants a lease, so poll faster.
+        // or a backlog is pending, writers are blocked until a response grants a lease, so poll faster.
         let usual = min(length / 8, machine.configuration.suspectAfterMilliseconds / 4)
-        againMilliseconds = max(1, closing == nil ? usual : min(usual / 4, 250))
-        asksDrained = closing?.stage == .asking && region == lead.region
+        self.init(
+            lead: Lead(machine),
+            validMilliseconds: waits ? 0 : machine.lease(for: request.region) ?? 0,
+            againMilliseconds: max(1, closing == nil && !waits ? usual : min(usual / 4, 250)),
+            closing: closing?.number,
+            asksDrained: closing?.stage == .asking && request.region == machine.actingPrimary,
+            backlog: backlog
+        )
     }
 
     package var members: JSONFields {
@@ -101,13 +130,14 @@ public struct Lease: Sendable, Hashable {
 // read their responses.
 // swift-format-ignore: AllPublicDeclarationsHaveDocumentation
 extension LeaseRequest: Codable {
-    private enum CodingKeys: CodingKey { case region, process, drained }
+    private enum CodingKeys: CodingKey { case region, process, drained, waitsForBacklog }
 
     public init(from decoder: any Decoder) throws {
         let values = try decoder.container(keyedBy: CodingKeys.self)
         region = try RegionID(try values.decode(String.self, forKey: .region))
         process = try values.decode(UInt64.self, forKey: .process)
         drained = try values.decodeIfPresent(UInt64.self, forKey: .drained)
+        waitsForBacklog = try values.decodeIfPresent(Bool.self, forKey: .waitsForBacklog) ?? true
     }
 
     public func encode(to encoder: any Encoder) throws {
@@ -115,6 +145,7 @@ extension LeaseRequest: Codable {
         try values.encode(region.rawValue, forKey: .region)
         try values.encode(process, forKey: .process)
         try values.encodeIfPresent(drained, forKey: .drained)
+        if !waitsForBacklog { try values.encode(false, forKey: .waitsForBacklog) }
     }
 }
 

@@ -19,8 +19,10 @@ package final class LeaseTracker: Sendable {
         var primaryAt: [RegionID: Int64] = [:]
         /// The pending change with which this process has replaced an automatic failover, to name its successor.
         var automaticClosing: (epoch: UInt64, number: UInt64)?
-        /// When the last lease ends that this process has granted to a primary without a backlog.
+        /// When the last lease ends that this process has granted.
         var grantedUntil = Int64.min
+        /// The last epoch in which this process has seen that the primary's backlog has arrived.
+        var caughtUpEpoch: UInt64?
     }
 
     /// How long the initiator of a failover has to complete it after the leases have expired, in milliseconds.
@@ -74,9 +76,15 @@ package final class LeaseTracker: Sendable {
     }
 
     func recordResponse(_ lease: Lease) {
-        guard lease.validMilliseconds > 0, lease.backlog == nil else { return }
-        state.withLock { $0.grantedUntil = time.elapsedMilliseconds + lease.validMilliseconds }
+        guard lease.validMilliseconds > 0 else { return }
+        state.withLock { state in
+            state.grantedUntil = time.elapsedMilliseconds + lease.validMilliseconds
+            if lease.backlog == nil { state.caughtUpEpoch = lease.lead.epoch }
+        }
     }
+
+    /// Whether the backlog of this epoch's primary is known to have arrived; it cannot return.
+    func hasReceivedBacklog(in epoch: UInt64) -> Bool { state.withLock { $0.caughtUpEpoch == epoch } }
 
     /// The remaining wait for the leases to expire, in milliseconds; negative once they have expired.
     ///

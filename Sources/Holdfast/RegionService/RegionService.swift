@@ -113,13 +113,10 @@ public final class RegionService: Sendable {
     ) {
         (self.region, self.worker, self.home) = (region, worker, home)
         self.time = time.polling
-        // With an outbox, the keeper must hold back writes until a new primary has applied the writes that were queued
-        // for it. With a write-ahead log, the store itself refuses entries from a primary that is behind.
         keeper = LeadKeeper(
             region: region,
             time: self.time,
             logger: logger,
-            waitsForBacklog: worker is OutboxRelay,
             ask: { if let refusal = try await worker?.leaseWhileUnfit() { refusal } else { try await lease($0) } },
             isDrained: { try await worker?.isDrained() ?? true }
         )

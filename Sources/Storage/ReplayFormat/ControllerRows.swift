@@ -73,17 +73,24 @@ package enum ControllerRows {
         return key.first == UInt8(ascii: "r") ? Array(fields.prefix(2)) : fields
     }
 
-    /// Encodes the configured lease duration (nil if leases are off) and the lease state, with any pending failover.
+    /// Encodes the configured lease duration (nil for the default) and the lease state, with any pending failover.
     package static func leases(_ milliseconds: Int64?, _ record: LeaseRecord) -> [UInt8] {
         var bytes: [UInt8] = []
         bytes.append(bigEndian: milliseconds ?? 0)
         bytes.append(bigEndian: record.longestMilliseconds)
         bytes.append(bigEndian: record.closings)
-        bytes.append((record.closing == nil ? 0 : 1) | (record.awaitsPrimary ? 2 : 0))
-        guard let closing = record.closing else { return bytes }
-        bytes.append(closingKind: closing.kind)
-        bytes.append(closing.stage.rawValue)
-        bytes.append(bigEndian: closing.deadline.milliseconds)
+        let flags = [
+            record.closing != nil, record.awaitsPrimary, record.closing?.waivesConfirmation == true,
+            record.backlogPositions != nil, record.heardSincePromotion != nil,
+        ]
+        bytes.append(flags.reversed().reduce(0) { $0 << 1 | ($1 ? 1 : 0) })
+        if let closing = record.closing {
+            bytes.append(closingKind: closing.kind)
+            bytes.append(closing.stage.rawValue)
+            bytes.append(bigEndian: closing.deadline.milliseconds)
+        }
+        if let positions = record.backlogPositions { bytes.append(bigEndian: positions) }
+        if let heard = record.heardSincePromotion { bytes.append(regions: heard.sorted()) }
         return bytes
     }
 
@@ -95,13 +102,16 @@ package enum ControllerRows {
         record.longestMilliseconds = try reader.signed("longest lease")
         record.closings = try reader.number(UInt64.self, "closings")
         let flags = try reader.byte("lease flags")
-        guard flags & ~3 == 0 else { throw FormatError("lease flags \(flags) are unknown") }
+        guard flags & ~31 == 0, flags & 5 != 4 else { throw FormatError("lease flags \(flags) are unknown") }
         record.awaitsPrimary = flags & 2 != 0
         if flags & 1 != 0 {
             let (kind, stage) = (try reader.closingKind(), try reader.closingStage())
             let deadline = Timestamp(milliseconds: try reader.signed("deadline"))
             record.closing = Closing(number: record.closings, kind: kind, stage: stage, deadline: deadline)
+            record.closing?.waivesConfirmation = flags & 4 != 0
         }
+        if flags & 8 != 0 { record.backlogPositions = try reader.number(UInt64.self, "backlog") }
+        if flags & 16 != 0 { record.heardSincePromotion = Set(try reader.regions()) }
         try reader.end("the leases")
         return (milliseconds == 0 ? nil : milliseconds, record)
     }
@@ -139,9 +149,13 @@ package enum ControllerRows {
 }
 
 extension LeaseRecord {
-    /// Whether a lease may be in force, or a restored store awaits its primary; only then must a local store keep the
-    /// record, in the row `leases`.
-    package var needsRow: Bool { needsClosing || awaitsPrimary }
+    /// Whether a local store must keep the record, in the row `leases`.
+    package var needsRow: Bool { needsClosing || awaitsPrimary || needsPromotionFeature }
+
+    /// Whether the row has fields that came with ``Superblock/promotionFeature``.
+    var needsPromotionFeature: Bool {
+        backlogPositions != nil || heardSincePromotion != nil || closing?.waivesConfirmation == true
+    }
 }
 
 extension ByteReader {

@@ -53,12 +53,14 @@ package struct Superblock: Sendable, Hashable {
     package static let walFeature: UInt64 = 4
     /// The feature bit of a restored store that awaits its primary: older programs would grant the wrong region a lease.
     package static let awaitedPrimaryFeature: UInt64 = 16
+    /// The feature bit of a store that has recorded its last promotion: older programs cannot read the row `leases`.
+    package static let promotionFeature: UInt64 = 256
     /// The feature bits that are always written, although a store may not use the features.
     ///
     /// They stand for gaps from removals (8) and from moves (32), start positions (64) and the ``Numbering`` (128).
     package static let constantFeatures: UInt64 = 8 | 32 | 64 | 128
     package static let knownIncompatibleFeatures =
-        journalFeature | leaseFeature | walFeature | awaitedPrimaryFeature | constantFeatures
+        journalFeature | leaseFeature | walFeature | awaitedPrimaryFeature | promotionFeature | constantFeatures
     package static let knownReadCompatibleFeatures: UInt64 = 0
 
     package init(store: StoreID, created: Timestamp) {
@@ -71,9 +73,10 @@ package struct Superblock: Sendable, Hashable {
 
     /// Sets or clears the feature bits that depend on the lease state.
     package mutating func setFeatures(for leases: LeaseRecord) {
-        incompatibleFeatures &= ~(Self.leaseFeature | Self.awaitedPrimaryFeature)
+        incompatibleFeatures &= ~(Self.leaseFeature | Self.awaitedPrimaryFeature | Self.promotionFeature)
         if leases.needsClosing { incompatibleFeatures |= Self.leaseFeature }
         if leases.awaitsPrimary { incompatibleFeatures |= Self.awaitedPrimaryFeature }
+        if leases.needsPromotionFeature { incompatibleFeatures |= Self.promotionFeature }
     }
 
     /// Whether the store has ``walFeature``.

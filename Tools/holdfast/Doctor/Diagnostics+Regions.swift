@@ -18,6 +18,7 @@ extension Diagnostics {
                 action: action
             )
         }
+        checkBacklog(state, reader)
         for (status, queue) in state.regions {
             let before = results.count
             var health = Health.Region(status, queue, now: state.now)
@@ -80,6 +81,18 @@ extension Diagnostics {
             check: "region \(queue.region)",
             message: problem.finding,
             action: problem.action
+        )
+    }
+
+    private mutating func checkBacklog(_ state: StoreState, _ reader: StoreReader) {
+        let backlog = try? reader.withSnapshot { (view) throws(HoldfastError) in try view.backlog(of: view.machine()) }
+        guard state.machine.leases.needsClosing, let backlog else { return }
+        addFinding(
+            .warn,
+            check: "primary",
+            message: "The primary gets no lease until it has received \(counted(backlog, "write")) from before its "
+                + "promotion, which would overwrite newer ones.",
+            action: "Deliver its queue. If that is impossible, set those writes aside with 'holdfast park'."
         )
     }
 

@@ -8,9 +8,10 @@ extension Region {
             commandName: "lease",
             abstract: "Show or set the duration of the leases that prevent two primaries from writing at once.",
             discussion: """
-                Enable leases only after every writer uses a LeadKeeper. Each change of the acting primary then waits \
-                for the longest lease of the current epoch, plus a safety margin of 25 %. Releases without leases \
-                cannot open a store that uses them.
+                A LeadKeeper gets leases of one second, unless you set another duration. Once a lease has been \
+                granted, each change of the acting primary waits for the longest lease of the epoch, plus a safety \
+                margin of 25 %. Set a duration only after every writer uses a keeper: a switchover then always waits \
+                for its confirmation.
 
                 Examples:
                   holdfast region lease ./store 1s
@@ -19,7 +20,7 @@ extension Region {
         )
 
         @OptionGroup var argument: StoreArgument
-        @Argument(help: ArgumentHelp("The new lease duration, or 'none' to disable leases.", valueName: "duration"))
+        @Argument(help: ArgumentHelp("The new lease duration, or 'none' for the default.", valueName: "duration"))
         var length: Limit<DurationArgument>?
         @OptionGroup var format: FormatOption
 

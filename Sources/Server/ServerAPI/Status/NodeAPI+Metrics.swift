@@ -109,7 +109,7 @@ extension NodeAPI {
             "The number of regions that an automatic failover could promote now.",
             UInt64(target.successorCount(view.queues, hasWAL: hasWAL))
         )
-        guard machine.configuration.leaseMilliseconds != nil else { return }
+        guard machine.leases.needsClosing else { return }
         exposition.add(
             "holdfast_lease_granted",
             "1 while the primary can write under a lease that this process has granted.",

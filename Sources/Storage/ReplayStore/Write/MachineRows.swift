@@ -25,8 +25,8 @@ package enum MachineRows {
 
     /// The key of the row of the leases.
     ///
-    /// A store has this row if it uses leases or awaits its primary. A replica's store also has it once it has begun its
-    /// first failover or switchover.
+    /// A store has this row if it uses leases, awaits its primary, or has recorded a promotion. A replica's store also
+    /// has it once it has begun its first failover or switchover.
     package static let leasesKey = Key.controller(ControllerRows.Name.leases.rawValue)
 
     private static func storeLeases(

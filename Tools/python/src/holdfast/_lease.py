@@ -25,8 +25,8 @@ class Lease:
     """Renews a region's lease in a background thread, and admits writes only while that region is the primary.
 
     Start one in every process that can write, in all regions. Its requests are also the region's heartbeats. A forked
-    child gets a lease of its own at its first use. Two regions never write at the same time, provided that the
-    deployment has `leaseMs` set, and that each write ends within half of that time.
+    child gets a lease of its own at its first use. Two regions never write at the same time, provided that each write
+    ends within half of the deployment's `leaseMs`, which is one second by default.
 
     `is_drained` returns whether everything that the region has committed is in the queues, for example because its
     outbox is empty. A switchover waits for this. It runs in the background thread. Omit it if each write appends
@@ -169,7 +169,7 @@ class _Keeper:
         return error
 
     def _run(self) -> None:
-        drained, is_checked = None, False
+        drained = None
         while not self._stopped.is_set():
             sent = _now()
             response = self._renew(drained, sent)
@@ -180,9 +180,6 @@ class _Keeper:
                 drained = response.closing
                 if drained != confirmed:
                     continue
-            if response and not is_checked:
-                is_checked = True
-                self._warn_if_leases_are_off()
             self._stopped.wait(sent + self._interval - _now())
 
     @property
@@ -208,14 +205,10 @@ class _Keeper:
             logger.warning("The lease requests of region '%s' succeed again.", self._region)
         with self._lock:
             self.response, self._failure, self._timeouts = response, None, 0
-            is_new_epoch = response.primary.epoch != self._epoch
-            # The previous primary's writes would overwrite newer ones, so a backlog voids the lease. Once it is gone,
-            # it cannot return in that epoch. A node whose history lacks the promotion reports any queued write as a
-            # backlog, which would otherwise keep interrupting a primary that appends to its own queue.
-            if response.valid_seconds > 0 and not (is_new_epoch and response.backlog is not None):
+            if response.valid_seconds > 0 and response.backlog is None:
                 # Counting from before the request means that a slow response can only shorten the lease.
                 self._epoch, self._until = response.primary.epoch, sent + response.valid_seconds / 2
-            elif response.asks_drained or is_new_epoch:
+            elif response.asks_drained or response.primary.epoch != self._epoch:
                 self._until = 0
             self._changed.notify_all()
         return response
@@ -229,11 +222,3 @@ class _Keeper:
         except Exception:
             logger.exception("is_drained failed, so the switchover keeps waiting")
             return False
-
-    def _warn_if_leases_are_off(self) -> None:
-        """It is no error, because a running deployment starts its keepers before it turns leases on."""
-        with contextlib.suppress(Error), self._fork_barrier.lock:
-            if not self._transport.attempt("GET", "/configuration", lambda body: dict(json.loads(body)), 1).get(
-                "leaseMs"
-            ):
-                logger.warning("Leases are off, so two regions can write at once. Run 'holdfast region lease URL 3s'.")
