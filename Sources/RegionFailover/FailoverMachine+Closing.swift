@@ -59,8 +59,9 @@ extension FailoverMachine {
         if let closing = leases.closing { throw refusal(during: closing, "switchover") }
         let number = close(.handover(to: target), withinMilliseconds, now)
         // A keeper that has run once and was then removed must not block every later switchover.
-        leases.closing?.waivesConfirmation =
-            !hasLegacyRules && leases.needsClosing && configuration.leaseMilliseconds == nil
+        if !hasLegacyRules, leases.needsClosing, configuration.leaseMilliseconds == nil {
+            leases.closing?.waivesConfirmation = true
+        }
         return number
     }
 
@@ -146,6 +147,18 @@ extension FailoverMachine {
             return nil
         }
         return try replace(actingPrimaryIndex, by: new, pending, now)
+    }
+
+    /// Completes an automatic failover like ``finishClosing(_:pending:now:)``, but with the caller's choice.
+    package mutating func finishAutomaticFailover(
+        _ number: UInt64,
+        with successor: RegionID,
+        pending: [RegionID: QueueSummary],
+        now: Timestamp
+    ) throws(FailoverError) -> Promotion {
+        let closing = try closing(number)
+        guard closing.kind == .automaticFailover else { throw refusal(during: closing, "The promotion") }
+        return try replace(actingPrimaryIndex, by: try findSuccessor(successor, force: false, pending), pending, now)
     }
 
     /// Aborts a pending change: the primary and the epoch stay the same, and leases are granted again.

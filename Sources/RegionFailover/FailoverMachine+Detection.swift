@@ -10,15 +10,48 @@ extension FailoverMachine {
     /// - Returns: `recovering` or `healthy`, if the state changed.
     /// - Throws: ``FailoverError/Code-swift.struct/unknownRegion``.
     public mutating func heartbeat(_ region: RegionID, now: Timestamp) throws(FailoverError) -> [FailoverEvent] {
+        try record(.heartbeat, from: region, now: now)
+    }
+
+    /// A sign that a region is alive.
+    package enum Contact: Sendable {
+        /// The region has sent a heartbeat or a lease request.
+        case heartbeat
+        /// The region has responded to a batch or a probe.
+        ///
+        /// That keeps a secondary healthy. It has no effect for the primary, because it shows neither that the region
+        /// serves clients, nor that its own requests reach the controller.
+        case response
+    }
+
+    /// Records a sign of life, and returns the events of ``heartbeat(_:now:)``.
+    package mutating func record(_ contact: Contact, from region: RegionID, now: Timestamp) throws(FailoverError)
+        -> [FailoverEvent]
+    {
         let index = try find(region)
+        let isPrimary = regions[index].role.isActingPrimary
+        guard contact == .heartbeat || !isPrimary else { return [] }
         advance(to: now)
         regions[index].lastSeen = time
         let events = transition(index, to: regions[index].stateAfterHeartbeat)
-        // The only reason for an automatic failover is that the primary is silent, so its heartbeat aborts the
-        // failover.
-        if leases.closing?.kind == .automaticFailover, regions[index].role.isActingPrimary { leases.closing = nil }
+        if isPrimary {
+            leases.heardSincePromotion = nil
+            // The only reason for an automatic failover is that the primary is silent, so its heartbeat aborts the
+            // failover.
+            if leases.closing?.kind == .automaticFailover { leases.closing = nil }
+        } else if contact == .heartbeat {
+            leases.heardSincePromotion?.insert(region)
+        }
         assertInvariants()
         return events
+    }
+
+    /// Whether a sign of life changes more than the region's last-seen time, so that it needs a commit.
+    package func needsCommit(_ contact: Contact, from region: RegionID) throws(FailoverError) -> Bool {
+        let status = try status(of: region)
+        guard contact == .heartbeat || !status.role.isActingPrimary else { return false }
+        return status.stateAfterHeartbeat != status.state
+            || contact == .heartbeat && leases.heardSincePromotion?.contains(region) == false
     }
 
     /// Runs the failure detector, which changes the state of each region without recent heartbeats, even the local one.

@@ -119,6 +119,7 @@ extension FailoverMachine {
         let added = new.regions.filter { index(of: $0) == nil }.sorted()
         let fresh = added.map { RegionStatus(region: $0, role: .secondary, state: .healthy, lastSeen: time) }
         regions = (kept + fresh).sorted { $0.region < $1.region }
+        leases.heardSincePromotion?.formIntersection(wanted)
         configuration = new
         assertInvariants()
         return [FailoverEvent(kind: .configured(added: added, removed: removed.map(\.region)), at: time)]

@@ -24,25 +24,27 @@ extension RegionFailoverController {
     {
         try store.checkUsable()
         if context.ifEpoch != nil { try context.check(failover.committed) }
-        let isNoted = try failover.heartbeatInMemory(region)
+        let isNoted = try failover.recordInMemory(.heartbeat, from: region)
         // Wake the region's replay before storing the heartbeat: the region is reachable even if its new state cannot
         // be stored, for example on a full disk.
         store.heartbeats.wake(region)
         return isNoted ? [] : try await commit(FailoverCommand.heartbeat(region).with(context)).events
     }
 
-    /// Counts a delivery to a region as its heartbeat.
-    func noteDelivery(to region: RegionID) async {
-        var machine = failover.committed
-        let now = now
-        guard let seen = try? machine.status(of: region).lastSeen,
-            let events = try? machine.heartbeat(region, now: now)
-        else { return }
+    /// Records that a region has responded to a batch or a probe.
+    func recordResponse(from region: RegionID) async throws(HoldfastError) -> [FailoverEvent] {
+        let contact: FailoverMachine.Contact = store.options.isPartOfService ? .heartbeat : .response
+        let machine = failover.committed
+        let (seen, needsCommit) = try mappingFailoverErrors { () throws(FailoverError) in
+            (try machine.status(of: region).lastSeen, try machine.needsCommit(contact, from: region))
+        }
         // Throttle the updates: a region can receive thousands of batches a second, and each new last-seen time would
         // make the next commit write an extra page.
-        guard !events.isEmpty || now.milliseconds(since: seen) >= FailoverState.behindMilliseconds else { return }
-        // Ignore a failure to store the heartbeat: the entries have arrived, and the next delivery records another one.
-        _ = try? await heartbeat(region)
+        guard needsCommit || now.milliseconds(since: seen) >= FailoverState.behindMilliseconds else { return [] }
+        guard contact == .response else { return try await heartbeat(region) }
+        store.heartbeats.wake(region)
+        if region == machine.actingPrimary { return [] }
+        return try failover.recordInMemory(contact, from: region) ? [] : try await commit(.response(region)).events
     }
 
     /// Runs the failure detector once: marks the regions that have sent no heartbeat for too long as suspect or failed.
@@ -50,9 +52,9 @@ extension RegionFailoverController {
     /// It also drops the entries that are older than their queue's age limit, if the policy is to drop, and updates the
     /// gauges. If it fails, ``health()`` has the error.
     ///
-    /// Call it a few times per `suspectAfterMilliseconds`, or use ``run()``. With `automaticFailover`, a suspect acting
-    /// primary is demoted in the same transaction, if another region can take over. With leases, the tick only begins
-    /// the failover, and the first tick or lease request after the leases have expired completes it.
+    /// Call it a few times per `suspectAfterMilliseconds`, or use ``run()``. With `automaticFailover`, it replaces a
+    /// suspect acting primary, if another region can take over. If the failover must wait for a lease or for the
+    /// successor's queue, the tick only begins it, and the first tick or lease request after that wait completes it.
     ///
     /// - Returns: The events of the regions that became suspect or failed or lost entries, and of a promotion.
     /// - Throws: ``HoldfastError``, with `closed`, `poisoned` or `ioFailed`.
@@ -72,26 +74,21 @@ extension RegionFailoverController {
 
     private func tickOnce() async throws(HoldfastError) -> [FailoverEvent] {
         try store.checkUsable()
-        let target = LocalQueues(self)
-        let expired = try await pollQueues() + target.finishOverdueChange()
+        var events = try await pollQueues()
         let interval = configuration.suspectAfterMilliseconds / 4
         let clock = clock
         let isDue = failover.millisecondsSinceStored(now: clock.now) >= max(1, interval)
-        if !isDue, try failover.tickInMemory() { return expired }
-        let skipped = target.regionsWithoutLeaseRequests
-        let outcome = try await store.transact { (transaction) throws(HoldfastError) in
-            // Force a commit even if nothing else changes, so that the store records how long each region has been
-            // silent.
-            if isDue { transaction.forceCommit() }
-            let now = clock.now
-            let outcome = try transaction.decide(now: now) { (machine, pending) throws(FailoverError) in
-                .events(try machine.tickAndReplace(pending, skipping: skipped, now: now))
+        let isDone = isDue ? false : try failover.tickInMemory()
+        if !isDone {
+            events += try await store.transact { (transaction) throws(HoldfastError) in
+                // Force a commit even if nothing else changes, so that the store records how long each region has been
+                // silent.
+                if isDue { transaction.forceCommit() }
+                let now = clock.now
+                return try transaction.decide(now: now) { (machine, _) in .events(machine.tick(now: now)) }.events
             }
-            transaction.attribute(outcome.events, to: .detector)
-            return outcome
         }
-        // If this tick has begun a failover, `finishOverdueChange` sees it now, which starts the wait for the leases.
-        return expired + report(outcome, by: .detector).events + (try await target.finishOverdueChange())
+        return events + (try await LocalQueues(self).advanceChangeOfPrimary())
     }
 
     /// Updates the gauges of the queues, and drops entries that are too old.
@@ -243,46 +240,11 @@ extension RegionFailoverController {
         async throws(HoldfastError) -> FailoverOutcome
     {
         let clock = clock
-        return report(
-            try await store.transact(adding: puts) { (transaction) throws(HoldfastError) in
-                try command.execute(in: &transaction, now: clock.now)
-            },
-            by: requester
-        )
-    }
-
-    private func report(_ outcome: FailoverOutcome, by requester: Requester) -> FailoverOutcome {
+        let outcome = try await store.transact(adding: puts) { (transaction) throws(HoldfastError) in
+            try command.execute(in: &transaction, now: clock.now)
+        }
         if primaryChanges.record(outcome, by: requester) { leases.promotions.wakeAll() }
         return outcome
-    }
-}
-
-extension FailoverMachine {
-    /// Marks silent regions as suspect or failed; with `automaticFailover`, also fails over from a suspect acting
-    /// primary.
-    fileprivate mutating func tickAndReplace(
-        _ pending: [RegionID: QueueSummary],
-        skipping skipped: Set<RegionID>,
-        now: Timestamp
-    ) throws(FailoverError) -> [FailoverEvent] {
-        let events = tick(now: now)
-        let primary = try status(of: actingPrimary)
-        guard configuration.automaticFailover, primary.state == .suspect, skippedSuccessors(skipped).isEmpty else {
-            return events
-        }
-        do throws(FailoverError) {
-            if leases.needsClosing {
-                if leases.closing?.isHandover ?? true {
-                    _ = try closeForFailover(of: primary.region, .automaticFailover, now: now)
-                }
-                return events
-            }
-            return events + (try demoteAndPromote(primary.region, ifEpoch: nil, pending: pending, now: now).events)
-        } catch {
-            // No region can take over: the primary stays suspect, and the next tick tries again.
-            guard error.code == .noSecondaryAvailable else { throw error }
-            return events
-        }
     }
 }
 

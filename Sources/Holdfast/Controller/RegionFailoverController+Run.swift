@@ -42,9 +42,7 @@ extension RegionFailoverController {
     }
 
     /// Runs the failure detector; returns the error that made the store unusable, or nil after a cancellation.
-    ///
-    /// `isLocalAlive` says whether this process serves the local region, so that its own ticks count as heartbeats.
-    package func tickUntilCancelled(isLocalAlive: Bool = true) async -> HoldfastError? {
+    package func tickUntilCancelled() async -> HoldfastError? {
         var concerns: [[String]] = []
         var failed: HoldfastError?
         while true {
@@ -58,7 +56,7 @@ extension RegionFailoverController {
             do throws(HoldfastError) {
                 try await pauseDetectorByDefault()
                 // Under write-ahead replication, a region is alive only if its database responds.
-                if isLocalAlive, (try? await store.read { $0.superblock.hasWAL }) != true {
+                if store.options.isPartOfService, (try? await store.read { $0.superblock.hasWAL }) != true {
                     try await heartbeat(configuration.local)
                 }
                 try await tick()

@@ -24,9 +24,9 @@ public struct LeadProgress: Sendable, Hashable, CustomStringConvertible {
     public var closedMilliseconds: Int64 = 0
     /// The remaining wait for the old primary's leases to expire, in milliseconds.
     public var leaseMilliseconds: Int64 = 0
-    /// The target of a switchover; nil for a failover.
+    /// The target of a switchover, or the successor for whose queue a failover waits; otherwise nil.
     public var target: RegionID?
-    /// The summary of the queued writes that the target of the switchover has not received yet.
+    /// The summary of the queued writes that ``target`` has not received yet.
     public var behind = QueueSummary.empty
 
     /// A human-readable summary on one line.

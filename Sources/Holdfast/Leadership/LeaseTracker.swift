@@ -17,18 +17,13 @@ package final class LeaseTracker: Sendable {
         var requestedAt: [RegionID: Int64] = [:]
         /// When each region was last seen to be the acting primary.
         var primaryAt: [RegionID: Int64] = [:]
-        /// The pending change with which this process has replaced an automatic failover, to name its successor.
-        var automaticClosing: (epoch: UInt64, number: UInt64)?
+        /// The wait of the pending change in `seen` for its successor's queue.
+        var backlogWait: BacklogWait?
         /// When the last lease ends that this process has granted.
         var grantedUntil = Int64.min
         /// The last epoch in which this process has seen that the primary's backlog has arrived.
         var caughtUpEpoch: UInt64?
     }
-
-    /// How long the initiator of a failover has to complete it after the leases have expired, in milliseconds.
-    ///
-    /// After that, the controller completes the failover itself.
-    private static let callerMilliseconds: Int64 = 1000
 
     private let time: any TimeSource
     private let state = Lock(State())
@@ -63,18 +58,6 @@ package final class LeaseTracker: Sendable {
         }
     }
 
-    /// Records that the next pending change continues the automatic failover that is pending in `machine`.
-    func recordReplacement(in machine: FailoverMachine) {
-        state.withLock { $0.automaticClosing = (machine.epoch, machine.leases.closings &+ 1) }
-    }
-
-    /// Whether the failure detector has begun the pending change, as far as this process knows.
-    package func isFailoverAutomatic(_ machine: FailoverMachine) -> Bool {
-        guard let closing = machine.leases.closing, !closing.isHandover else { return false }
-        let replacement = state.withLock { $0.automaticClosing }
-        return closing.kind == .automaticFailover || replacement.map { $0 == (machine.epoch, closing.number) } ?? false
-    }
-
     func recordResponse(_ lease: Lease) {
         guard lease.validMilliseconds > 0 else { return }
         state.withLock { state in
@@ -97,6 +80,7 @@ package final class LeaseTracker: Sendable {
             let now = time.elapsedMilliseconds
             if state.seen.map({ ($0.epoch, $0.number) < (machine.epoch, number) }) ?? true {
                 state.seen = (machine.epoch, number, now)
+                state.backlogWait = nil
             }
             // `machine` is stale if another task has already seen a newer change of primary; never report its wait as
             // over.
@@ -105,19 +89,26 @@ package final class LeaseTracker: Sendable {
         }
     }
 
-    /// Forgets the pending change of primary, because a rollback lets another change have its number or a lower one.
-    package func restartWait() { state.withLock { ($0.seen, $0.automaticClosing) = (nil, nil) } }
+    /// Advances the wait of the pending failover for its successor's queue; call ``remainingWait(_:)`` first.
+    func backlogWait(_ machine: FailoverMachine, _ queues: [QueueStatistics], delivered: QueueStatistics?)
+        -> FailoverWait
+    {
+        let now = time.polling.elapsedMilliseconds
+        return state.withLock { state in
+            guard state.seen?.epoch == machine.epoch, state.seen?.number == machine.leases.closing?.number else {
+                return .leases
+            }
+            var wait = state.backlogWait ?? BacklogWait(queues, now: now)
+            defer { state.backlogWait = wait }
+            return wait.update(delivered, now: now)
+        }
+    }
 
-    /// The command that completes or aborts an overdue change of primary; nil if none is due.
-    ///
-    /// This ends automatic failovers, and changes whose initiator has gone away.
-    package func overdueStep(_ machine: FailoverMachine, now: Timestamp) -> FailoverCommand? {
-        guard let closing = machine.leases.closing else { return nil }
-        switch closing.kind {
-        case .handover: return now > closing.deadline ? .closing(.withdraw(closing.number)) : nil
-        case .failover:
-            return remainingWait(machine) < -Self.callerMilliseconds ? .closing(.finish(closing.number)) : nil
-        case .automaticFailover: return remainingWait(machine) < 0 ? .closing(.finish(closing.number)) : nil
+    /// Forgets the pending change of primary and the backlog, because a rollback lets their numbers be used again.
+    package func restartWait() {
+        state.withLock { state in
+            state.seen = nil
+            state.caughtUpEpoch = nil
         }
     }
 

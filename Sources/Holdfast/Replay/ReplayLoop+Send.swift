@@ -99,7 +99,7 @@ extension ReplayLoop {
     func recordDelivery(_ batch: ReplayBatch, _ attempt: ReplaySend.Attempt) async {
         let milliseconds = attempt.milliseconds
         replay.probes?.recordResponse()
-        await queues.recordHeartbeat(from: region)
+        await queues.recordResponse(from: region)
         attempts = 0
         if batch.through <= suspectThrough { acceptsOthers = true }
         wait.succeeded()

@@ -55,8 +55,8 @@ package protocol ReplayQueues: Sendable {
     func commit(_ command: FailoverCommand, adding puts: [Int], by requester: Requester) async throws(HoldfastError)
         -> FailoverOutcome
 
-    /// Counts a delivery to a region, or its response to a probe, as its heartbeat.
-    func recordHeartbeat(from region: RegionID) async
+    /// Reports that a region has responded to a batch or a probe; the controller decides whether that is a heartbeat.
+    func recordResponse(from region: RegionID) async
 }
 
 /// Queues in a store that this process has open.
@@ -132,14 +132,7 @@ package enum ReplayPart: Sendable {
 package struct LocalQueues: StoreQueues {
     let controller: RegionFailoverController
 
-    /// Whether a delivery to the acting primary counts as its heartbeat.
-    private let hearsPrimary: Bool
-
-    package init(_ controller: RegionFailoverController) { self.init(controller, hearsPrimary: true) }
-
-    package init(_ controller: RegionFailoverController, hearsPrimary: Bool) {
-        (self.controller, self.hearsPrimary) = (controller, hearsPrimary)
-    }
+    package init(_ controller: RegionFailoverController) { self.controller = controller }
 
     package var store: ReplayStore { controller.store }
     package var consumers: ConsumerRegistry { controller.consumers }
@@ -157,9 +150,9 @@ package struct LocalQueues: StoreQueues {
         try await controller.commit(command, adding: puts, by: requester)
     }
 
-    package func recordHeartbeat(from region: RegionID) async {
-        guard hearsPrimary || region != controller.actingPrimary else { return store.heartbeats.wake(region) }
-        await controller.noteDelivery(to: region)
+    package func recordResponse(from region: RegionID) async {
+        // Ignore a failure to store it: the next delivery or probe reports another response.
+        _ = try? await controller.recordResponse(from: region)
     }
 }
 

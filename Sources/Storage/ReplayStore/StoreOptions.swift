@@ -51,6 +51,10 @@ public struct StoreOptions: Sendable {
         set { metrics.labels = newValue }
     }
     package var metrics = MetricScope()
+    /// Whether the controller runs inside the regions' service, unlike that of a node or of the tool.
+    ///
+    /// Only then are its own ticks heartbeats of the local region, and is every response of a region a heartbeat.
+    package var isPartOfService = true
     /// The number of small transactions that are committed directly to the data file before a journal is created.
     package var transactionsBeforeJournal = Self.journal.transactions
     /// The size of each journal file in bytes; a checkpoint starts when a file is full.

@@ -236,7 +236,7 @@ extension TransientStore {
         return try await openIfNeeded().execute(command, ["rowBytes": puts.isEmpty ? nil : puts])
     }
 
-    func recordHeartbeat(from region: RegionID) async {
+    func recordResponse(from region: RegionID) async {
         heartbeats.wake(region)
         // Record the heartbeat only if the store is already open, because reopening it would block other processes.
         let (now, time) = (state.withLock { $0 }, System.elapsedMilliseconds)
@@ -244,7 +244,7 @@ extension TransientStore {
         // of batches per second.
         guard now.isOpen, now.heardAt.map({ time - $0 >= FailoverState.behindMilliseconds }) ?? true else { return }
         // Ignore a failure to record the heartbeat: it does not affect delivery, and the next delivery records another.
-        let events = try? await now.store.execute(.heartbeat(region)).events
+        let events = try? await now.store.execute(.response(region)).events
         state.withLock { $0.heardAt = events?.isEmpty == true ? time : nil }
     }
 }

@@ -35,7 +35,7 @@ struct DatabaseLink: Sendable {
             response.withLock { $0 = received }
         }
         samples.record(response.withLock { $0 }, from: replay.region, for: check)
-        if outcome.isDelivered { await replay.queues.recordHeartbeat(from: replay.region) }
+        if outcome.isDelivered { await replay.queues.recordResponse(from: replay.region) }
         guard let reason = outcome.failure else {
             _ = unverified.end()
             replay.status.withLock { $0.lastError = nil }

@@ -57,8 +57,8 @@ extension Replica {
         health.heldIndex = transfer.index.map { max($0, stored.synced) }
         health.snapshotFailure = transfer.failure
         health.log = follower?.state.growth.withLock { $0.summary } ?? []
-        if stateMachine.machine?.configuration.leaseMilliseconds != nil {
-            health.leaseRequestAges = Dictionary(uniqueKeysWithValues: leases.requestAges.map { ($0.rawValue, $1) })
+        if case let ages = leases.requestAges, !ages.isEmpty || stateMachine.machine?.leases.needsClosing == true {
+            health.leaseRequestAges = Dictionary(uniqueKeysWithValues: ages.map { ($0.rawValue, $1) })
         }
         if case .callbacks = source {
             health.firstSessionIndex = stateMachine.holder.published.firstSessionIndex

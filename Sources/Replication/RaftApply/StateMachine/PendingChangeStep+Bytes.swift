@@ -23,6 +23,9 @@ extension FailoverCommand.PendingChangeStep {
         case .advance(let number, let stage): bytes = [2] + [UInt8](bigEndian: number) + [stage.rawValue]
         case .finish(let number): bytes = [3] + [UInt8](bigEndian: number)
         case .withdraw(let number): bytes = [4] + [UInt8](bigEndian: number)
+        case .promote(let number, let successor):
+            bytes = [5] + [UInt8](bigEndian: number)
+            bytes.append(region: successor)
         }
         return bytes
     }
@@ -36,6 +39,7 @@ extension FailoverCommand.PendingChangeStep {
         case 2: self = .advance(try reader.number(UInt64.self, "closing"), to: try reader.closingStage())
         case 3: self = .finish(try reader.number(UInt64.self, "closing"))
         case 4: self = .withdraw(try reader.number(UInt64.self, "closing"))
+        case 5: self = .promote(try reader.number(UInt64.self, "closing"), try reader.region("successor"))
         case let step: throw FormatError("the step \(step) of a pending change of primary is unknown")
         }
     }

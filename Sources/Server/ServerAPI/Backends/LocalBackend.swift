@@ -18,6 +18,8 @@ package final class LocalBackend: Backend {
 
     /// Opens the store at `path` if there is one.
     package init(_ name: String, at path: String, options: StoreOptions) async throws(HoldfastError) {
+        var options = options
+        options.isPartOfService = false
         (self.name, self.path, self.options) = (name, path, options)
         ScratchDirectory.removeAbandoned(in: Self.scratchParent)
         try await openIfPresent()
@@ -27,10 +29,7 @@ package final class LocalBackend: Backend {
     package var replicated: ReplicaBackend? { nil }
 
     /// The interface through which commands are executed on the store; nil until the store exists.
-    ///
-    /// As on replicas, a successful delivery to the primary region does not count as its heartbeat, because it does not
-    /// prove that the region is serving clients.
-    package var target: (any ControlTarget)? { controller.withLock { $0 }.map { LocalQueues($0, hearsPrimary: false) } }
+    package var target: (any ControlTarget)? { controller.withLock { $0 }.map { LocalQueues($0) } }
 
     package var failure: HoldfastError? {
         do throws(HoldfastError) { try target?.store.checkUsable() } catch { return error }
@@ -113,8 +112,7 @@ package final class LocalBackend: Backend {
         guard let controller = controller.withLock({ $0 }), let target else { return }
         try await withThrowingDiscardingTaskGroup { group in
             group.addTask { try await work(target) }
-            // The node is not the application of the local region, so it must not send heartbeats for that region.
-            if let failure = await controller.tickUntilCancelled(isLocalAlive: false) { throw failure }
+            if let failure = await controller.tickUntilCancelled() { throw failure }
         }
     }
 

@@ -28,7 +28,7 @@ extension NodeAPI {
         library.add(to: &exposition, regions: view.queues.map(\.region), isSending: backend.isSending)
         stored?.add(to: &exposition, view.machine?.statuses ?? [], now: backend.time, namesRows: namesRows)
         addDeployment(view, to: &exposition)
-        addPrimary(view, hasWAL: !facts.databases.isEmpty, to: &exposition)
+        try await addPrimary(view, to: &exposition)
         addProblems(view, stored?.comparison, to: &exposition)
         if let disk = facts.space {
             exposition.add("holdfast_disk_free_bytes", "The free space on the disk of this node.", disk.free)
@@ -90,7 +90,7 @@ extension NodeAPI {
     }
 
     /// Adds which region may write, and which could follow it; an outbox knows only its own lease.
-    private func addPrimary(_ view: ReplicaView, hasWAL: Bool, to exposition: inout Exposition) {
+    private func addPrimary(_ view: ReplicaView, to exposition: inout Exposition) async throws {
         if let outbox = backend.target?.outbox {
             for gauge in outbox.gauges { exposition.add(gauge.name, gauge.value) }
             return
@@ -103,11 +103,12 @@ extension NodeAPI {
                 ([("region", $0.region.rawValue)], .whole($0.role.isActingPrimary ? 1 : 0))
             }
         )
-        guard let target = backend.target, let machine = view.machine else { return }
+        guard let target = backend.target, let machine = target.machine else { return }
+        let successors = try await target.automaticChoice(machine).successors
         exposition.add(
             "holdfast_successors",
             "The number of regions that an automatic failover could promote now.",
-            UInt64(target.successorCount(view.queues, hasWAL: hasWAL))
+            UInt64(successors.count)
         )
         guard machine.leases.needsClosing else { return }
         exposition.add(

@@ -39,7 +39,11 @@ extension NodeAPI {
         let receivers = progress?.members.first { $0.report.member == backend.name }?.receivers
         let replicas = progress?.members.map { $0.json(contacts.all[$0.report.member], receivers: receivers) }
         let machine = view.machine
-        let skipped = machine?.skippedSuccessors(backend.target?.regionsWithoutLeaseRequests ?? []) ?? []
+        var skipped: [RegionID] = []
+        if let target = backend.target, let machine = target.machine {
+            let ages = target.leaseRequestAges
+            skipped = await target.store.skippedSuccessors(machine, leaseRequestAges: ages, now: target.now)
+        }
         let members: JSONFields = [
             "member": backend.name, "appliedIndex": view.index, "lastIndex": lastIndex.json, "log": log,
             "leader": leader.json,

@@ -170,7 +170,7 @@ extension ClusterStatus {
             if let names = skippedSuccessors?.joined(separator: ", ") {
                 return Problem(
                     .silent,
-                    text: "\(silence). It stays the primary, because no lease requests arrive from \(names) either.",
+                    text: "\(silence). It stays the primary, because none arrive from \(names) either.",
                     advice: "check the regions' way to the controller: its load balancer, certificate and tokens"
                 )
             }

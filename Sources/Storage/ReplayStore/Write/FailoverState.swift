@@ -49,17 +49,16 @@ package final class FailoverState: Sendable {
         machines.withLock { now.milliseconds(since: $0.stored?.time ?? now) }
     }
 
-    /// Records a heartbeat in memory; returns false if it would cause a state transition, which needs a transaction.
-    package func heartbeatInMemory(_ region: RegionID) throws(HoldfastError) -> Bool {
+    /// Records a sign of life in memory; returns false if it would cause a state transition, which needs a transaction.
+    package func recordInMemory(_ contact: FailoverMachine.Contact, from region: RegionID) throws(HoldfastError) -> Bool
+    {
         try withMachines { (machines, now) throws(FailoverError) in
-            let status = try machines.working.status(of: region)
-            let changes =
-                status.state == .suspect || status.state == .failed
-                || status.state == .recovering && status.role != .demotedPrimary
-            guard !changes, try machines.committed.status(of: region).state == status.state else { return false }
+            guard try !machines.working.needsCommit(contact, from: region),
+                try !machines.committed.needsCommit(contact, from: region)
+            else { return false }
             machines.hasChanged = true
-            _ = try machines.working.heartbeat(region, now: now)
-            _ = try machines.committed.heartbeat(region, now: now)
+            _ = try machines.working.record(contact, from: region, now: now)
+            _ = try machines.committed.record(contact, from: region, now: now)
             return true
         }
     }
@@ -69,9 +68,6 @@ package final class FailoverState: Sendable {
     package func tickInMemory() throws(HoldfastError) -> Bool {
         try withMachines { (machines, now) throws(FailoverError) in
             guard machines.working == machines.committed else { return false }
-            let primary = try machines.working.status(of: machines.working.actingPrimary)
-            // Replace a suspect primary as soon as another region can take over.
-            if machines.working.configuration.automaticFailover, primary.state == .suspect { return false }
             var next = machines.working
             guard next.tick(now: now).isEmpty else { return false }
             machines.hasChanged = true

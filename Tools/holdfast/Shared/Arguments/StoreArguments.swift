@@ -57,6 +57,7 @@ extension StoreOptions {
     static var tool: Self {
         var options = Self(logger: .silent)
         options.listens = false
+        options.isPartOfService = false
         return options
     }
 }
