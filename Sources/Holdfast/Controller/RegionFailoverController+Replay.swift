@@ -74,7 +74,8 @@ extension RegionFailoverController {
         async throws(HoldfastError) -> UInt64
     {
         let (store, clock) = (store, clock)
-        return try await resolveDeadLetters(region) { (end) async throws(HoldfastError) in
+        return try await LocalQueues(self).resolveDeadLetters(region, selection) {
+            (selection, end) async throws(HoldfastError) in
             try await store.retryDead(region, selection, below: end, now: clock.now) {
                 (transaction) throws(HoldfastError) in
                 try transaction.check(context)
@@ -100,7 +101,8 @@ extension RegionFailoverController {
     func dropDeadLetters(_ region: RegionID, _ selection: DeadLetterSelection, _ context: FailoverCommand.Context)
         async throws(HoldfastError) -> UInt64
     {
-        try await resolveDeadLetters(region) { (end) async throws(HoldfastError) in
+        try await LocalQueues(self).resolveDeadLetters(region, selection) {
+            (selection, end) async throws(HoldfastError) in
             try await commit(FailoverCommand.dropDead(region, selection, below: end).with(context)).processed
         }
     }
@@ -142,23 +144,6 @@ extension RegionFailoverController {
         _ selection: DeadLetterSelection = .all
     ) async throws(HoldfastError) -> Set<UInt64> {
         Set(try await store.supersededDeadLetters(of: region, selection).undecided)
-    }
-
-    /// Runs transactions until all selected dead letters have been retried or dropped.
-    ///
-    /// `body` runs one transaction. It receives the position at which the queue ended when this method began, so that
-    /// it can skip writes that are retried and become dead letters again in the meantime.
-    private func resolveDeadLetters(
-        _ region: RegionID,
-        _ body: (_ end: UInt64) async throws(HoldfastError) -> StoreTransaction.Processed
-    ) async throws(HoldfastError) -> UInt64 {
-        let end = try await store.read { (view) throws(HoldfastError) in
-            guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
-            return row.nextPosition
-        }
-        return try await StoreTransaction.Processed.processAllBatches { () async throws(HoldfastError) in
-            try await body(end)
-        }
     }
 
     // MARK: Sync points

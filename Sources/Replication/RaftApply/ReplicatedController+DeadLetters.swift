@@ -87,14 +87,9 @@ extension ReplicatedController {
         _ selection: DeadLetterSelection,
         _ command: (_ selection: DeadLetterSelection, _ end: UInt64) -> FailoverCommand
     ) async throws(HoldfastError) -> UInt64 {
-        let queues = try await statistics()
-        guard let queue = queues.first(where: { $0.region == region }) else { throw .unknownRegion(region) }
-        var left = selection.parts[...]
-        return try await StoreTransaction.Processed.processAllBatches { () async throws(HoldfastError) in
-            guard let part = left.first else { return StoreTransaction.Processed(count: 0, isLast: true) }
-            let processed = try await commit(command(part, queue.nextPosition)).processed
-            if processed.isLast { left.removeFirst() }
-            return StoreTransaction.Processed(count: processed.count, isLast: left.isEmpty)
+        try await ReplicatedQueues(self).resolveDeadLetters(region, selection) {
+            (part, end) async throws(HoldfastError) in
+            try await commit(command(part, end)).processed
         }
     }
 }
