@@ -31,7 +31,7 @@ public struct HTTPLeaseClient: Sendable {
     public func lease(_ request: LeaseRequest) async throws -> Lease {
         let headers: [String: String]
         do throws(TextFile.Fault) { headers = try controller.readHeaders() } catch { throw RegionUnavailable(error) }
-        let post = try CurlRequest(
+        var post = try CurlRequest(
             "POST",
             controller.url,
             as: address(for: request),
@@ -40,6 +40,7 @@ public struct HTTPLeaseClient: Sendable {
             tls: controller.tls,
             body: []
         )
+        post.isUrgent = true
         let response: CurlResponse
         do throws(CurlError) {
             response = try await CurlClient.send(post)

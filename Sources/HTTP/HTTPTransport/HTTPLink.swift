@@ -45,6 +45,7 @@ public final class HTTPLink: ControllerLink {
     private func post(_ message: [UInt8], to url: URL) async throws -> [UInt8] {
         var request = try CurlRequest("POST", url, type: "text/plain", headers: headers, tls: tls, body: message)
         request.silenceSecondsMax = Self.silenceSecondsMax
+        request.isUrgent = ControlMessage.isLeaseRequest(message)
         let response: CurlResponse
         do {
             response = try await CurlClient.send(request)

@@ -92,6 +92,9 @@ extension ControlMessage {
     /// The kinds of request that a link carries.
     static let linkKinds = ["lease", "lead", "append", "wal-start", "wal-append"]
 
+    /// Whether the bytes that a link is to send are a lease request.
+    package static func isLeaseRequest(_ message: [UInt8]) -> Bool { message.starts(with: "lease ".utf8) }
+
     /// The message without its length prefix, as the body of an HTTP request or response.
     package var encodedForLink: [UInt8] { Array(encoded()[4...]) }
 }

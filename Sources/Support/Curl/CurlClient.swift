@@ -36,7 +36,7 @@ private import HoldfastPlatform
     private let waiting = Lock<[Call]?>([])
     /// Signalled when the client's thread has made its last call of libcurl.
     private let stopped = DispatchSemaphore(value: 0)
-    /// The connection pool for each server, keyed by ``CurlRequest/origin``.
+    /// The connection pools of each server, keyed by ``CurlRequest/pool``.
     private var pools: [Substring: ConnectionPool] = [:]
 
     /// Sends a request, and returns the response; cancelling the task aborts the request immediately.
@@ -122,8 +122,8 @@ private import HoldfastPlatform
             running.removeAll { call, transfer in
                 guard let result = transfer.result(isCancelled: call.isCancelled.withLock { $0 }) else { return false }
                 unsafe curl_multi_remove_handle(handle, transfer.handle)
-                if !transfer.pool.isUsable(after: result), pools[call.request.origin] === transfer.pool {
-                    pools[call.request.origin] = nil
+                if !transfer.pool.isUsable(after: result), pools[call.request.pool] === transfer.pool {
+                    pools[call.request.pool] = nil
                 }
                 call.caller.resume(returning: result)
                 return true
@@ -142,8 +142,8 @@ private import HoldfastPlatform
     private func begin(_ call: Call) -> (call: Call, transfer: Transfer)? {
         do throws(CurlError) {
             guard !call.isCancelled.withLock({ $0 }) else { throw CurlError(reason: "cancelled") }
-            let pool = if let pool = pools[call.request.origin] { pool } else { try ConnectionPool() }
-            pools[call.request.origin] = pool
+            let pool = if let pool = pools[call.request.pool] { pool } else { try ConnectionPool() }
+            pools[call.request.pool] = pool
             let transfer = try Transfer(call.request, pool)
             guard unsafe curl_multi_add_handle(handle, transfer.handle) == 0 else { throw Transfer.noMemory }
             return (call, transfer)

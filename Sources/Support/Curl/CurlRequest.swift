@@ -17,6 +17,8 @@ package struct CurlRequest: Sendable {
     package var download: (@Sendable ([UInt8]) -> Bool)?
     /// Whether to use a new connection, because libcurl repeats a request if a reused one closes without a response.
     package var needsNewConnection = false
+    /// Whether to avoid the connections of other requests, on which HTTP/2 would queue this one behind large uploads.
+    package var isUrgent = false
     /// The only certificate authorities to trust, in PEM format; nil for those of the system.
     package var authority: [UInt8]?
     /// The client's certificate with its chain, and its key, in PEM format.
@@ -25,6 +27,9 @@ package struct CurlRequest: Sendable {
     package init(_ method: String, _ address: String, headers: [String: String], body: [UInt8]?) {
         (self.method, self.address, self.headers, self.body) = (method, address, headers, body)
     }
+
+    /// The name of the connection pool that this request uses.
+    var pool: Substring { isUrgent ? origin + " urgent" : origin }
 
     /// The scheme, the host and the port of the address.
     var origin: Substring {
