@@ -217,6 +217,7 @@ extension RegionFailoverController {
         as requeue: Requeue? = nil
     ) async throws(HoldfastError) -> [AppendReceipt] {
         try AppendCall.checkRegions(regions)
+        let ifEpoch = ifEpoch ?? leases.epochOfWrite
         if leases.handovers.load(ordering: .relaxed) > 0 { await LocalQueues(self).waitOutHandover(to: regions) }
         guard waitMilliseconds > 0 else {
             return try await store.append(writes, to: regions, ifEpoch: ifEpoch, at: clock.now, requeue: requeue)

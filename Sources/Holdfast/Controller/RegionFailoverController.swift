@@ -15,7 +15,7 @@ public import ReplayStore
 ///
 /// Use one controller for each deployment. Two controllers without a common replicated log are two deployments, each
 /// with its own primary. See `Documentation/Failover.md`.
-public final class RegionFailoverController: Sendable {
+public final class RegionFailoverController: Sendable, LeaseIssuer {
     let store: ReplayStore
     let failover: FailoverState
     let clock: ControllerClock
@@ -24,7 +24,7 @@ public final class RegionFailoverController: Sendable {
     let consumers = ConsumerRegistry()
     let primaryChanges: PrimaryChanges
     let shutdownRefCount = ShutdownRefCount()
-    let leases: LeaseTracker
+    package let leases: LeaseTracker
     private let server = Lock<ControlServer?>(nil)
     private let lastTickFailure = Lock<HoldfastError?>(nil)
 

@@ -31,6 +31,8 @@ package final class LeaseTracker: Sendable {
     let promotions = QueueSignal()
     /// The number of switchovers that this process is driving; while it is 0, appends skip the check for a pending one.
     let handovers = Atomic(0)
+    /// Whether a keeper was created with this controller; while it is false, appends skip the search for its write.
+    let hasKeeper = Atomic(false)
 
     package init(_ time: any TimeSource) { self.time = time }
 
@@ -38,6 +40,9 @@ package final class LeaseTracker: Sendable {
     package var requestAges: [RegionID: Int64] {
         state.withLock { [now = time.elapsedMilliseconds] in $0.requestedAt.mapValues { now - $0 } }
     }
+
+    /// The epoch that an append expects by default: that of the keeper's write in which the current task runs, if any.
+    package var epochOfWrite: UInt64? { hasKeeper.load(ordering: .relaxed) ? LeasedWrite.epoch(from: self) : nil }
 
     /// Whether the primary can write under a lease from this process.
     package var isGranted: Bool { state.withLock { time.elapsedMilliseconds < $0.grantedUntil } }

@@ -117,6 +117,8 @@ public final class RegionService: Sendable {
             region: region,
             time: self.time,
             logger: logger,
+            waitsForBacklog: true,
+            issuer: home?.controller.leases,
             ask: { if let refusal = try await worker?.leaseWhileUnfit() { refusal } else { try await lease($0) } },
             isDrained: { try await worker?.isDrained() ?? true }
         )

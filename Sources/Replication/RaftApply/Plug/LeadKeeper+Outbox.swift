@@ -31,6 +31,7 @@ extension LeadKeeper {
             time: replica.clock.source,
             logger: replica.options.logger,
             waitsForBacklog: true,
+            issuer: nil,
             mayAsk: { try replica.canCommit(for: region) },
             ask: ask,
             isDrained: replica.isDrained
