@@ -79,7 +79,6 @@ extension RegionUnavailable {
         // A 429 signals overload even without `Retry-After`.
         let wait = response.retryAfterMilliseconds ?? (response.status == 429 ? 0 : nil)
         self.init(description, retryAfterMilliseconds: wait)
-        isSignOfLife = response.status == 429
         mayBeLimit = response.status == 503
     }
 

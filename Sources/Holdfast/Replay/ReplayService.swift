@@ -49,7 +49,7 @@ public struct RegionUnavailable: Error, Sendable, Hashable, CustomStringConverti
     public var isUnreachable = false
     /// Whether a server has denied the request with a status such as 403, which firewalls also use for its size.
     package var isDenied = false
-    /// Whether the status is 429, which no load balancer sends for servers that are down.
+    /// Whether the status is 429, and no gateway error since the last success shows that the servers are down.
     package var isSignOfLife = false
     /// Whether the status is 503, with which some rate limiters refuse a request too.
     package var mayBeLimit = false

@@ -4,7 +4,7 @@ private import CHoldfastCurl
 
 /// An HTTP request.
 package struct CurlRequest: Sendable {
-    let method: String
+    package let method: String
     let address: String
     /// The names and values of the headers; none has a line break.
     let headers: [String: String]
