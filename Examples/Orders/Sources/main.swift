@@ -26,6 +26,7 @@ try await database.write { db in
 }
 let outbox: RegionService.Query = { [database] sql in try await database.write { try String.fetchAll($0, sql: sql) } }
 
+// Orders are only inserted, each with its own ID, so those of a former primary may arrive late.
 let service: RegionService
 if region == home {
     var configuration = FailoverConfiguration(local: home, firstPrimary: regions[0], regions: regions)
@@ -36,10 +37,10 @@ if region == home {
         applying: configuration
     )
     let sinks = urls.mapValues { HTTPSink(url: $0.appending(path: "writes")) }
-    service = RegionService(controller, sinks: sinks, outbox: outbox)
+    service = RegionService(controller, sinks: sinks, outbox: outbox, writesCommute: true)
 } else {
     let link = HTTPLink(urls: [homeURL.appending(path: "link")])
-    service = RegionService(region, regions: regions, controller: link, outbox: outbox)
+    service = RegionService(region, regions: regions, controller: link, outbox: outbox, writesCommute: true)
 }
 
 let router = Router()

@@ -24,8 +24,12 @@ extension ControllerLink {
     /// Looks up the primary; unlike a lease request, this is no heartbeat.
     func lead() async throws -> Lead { try await call(ControlMessage("lead")).read(Lead.init(_:)) }
 
-    func append(_ writes: [OutstandingWrite], to regions: [RegionID]) async throws {
-        let request = ControlMessage("append", ["regions": regions], .writes(writes))
+    func append(_ writes: [OutstandingWrite], to regions: [RegionID], commutes: Bool) async throws {
+        let request = ControlMessage(
+            "append",
+            ["regions": regions, "commutes": commutes ? true : nil],
+            .writes(writes)
+        )
         guard try await call(request, expecting: "queued", Bool.self) else { throw RegionUnavailable.notAController }
     }
 
@@ -56,10 +60,14 @@ extension ControlTarget {
             guard ControlMessage.linkKinds.contains(request.kind) else {
                 throw .malformed("a link takes only 'lease', 'lead', 'append', 'wal-start' and 'wal-append'")
             }
-            if request.kind == "append", case .writes(let writes) = request.content, request.members.all.count == 1,
+            if request.kind == "append", case .writes(let writes) = request.content,
+                request.members.all.allSatisfy({ $0.0 == "regions" || $0.0 == "commutes" }),
                 let regions = try? request.members.required("regions", [RegionID].self)
             {
-                try await append(fromOutbox: writes, to: regions)
+                let commutes = try request.read { (members) throws(JSONError) in
+                    try members.optional("commutes") == true
+                }
+                try await append(fromOutbox: writes, to: regions, commutes: commutes)
             } else {
                 let response = try await ControlSession(by: "a link") { self }.respond(to: request) { _ in }
                 guard request.kind == "append" else { return response.encodedForLink }

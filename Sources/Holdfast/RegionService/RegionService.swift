@@ -14,8 +14,9 @@ public import ServiceLifecycle
 /// hosts the store, it also runs the controller with its control socket, replays the queues, and readmits regions that
 /// have recovered.
 ///
-/// An outbox is safe only for writes that can be applied in any order; see `Documentation/Outbox.md`. For all other
-/// writes, use ``ReplicatedDatabase``.
+/// A failover can leave writes behind in the old primary's outbox. They reach the other regions only if you declare that
+/// your writes commute, and otherwise become dead letters; see `Documentation/Outbox.md`. To lose no confirmed write of
+/// any kind, use ``ReplicatedDatabase``.
 ///
 /// The relay adapts the size of its batches: they grow from 500 to 16,384 writes during a backlog, and shrink after a
 /// slow or failed append. A batch holds at most 4 MiB, unless it consists of one larger write.
@@ -49,18 +50,21 @@ public final class RegionService: Sendable {
     ///   - controller: The controller, whose ``TimeSource`` the service uses; ``run()`` closes it.
     ///   - sinks: The target of each region that gets writes. Include this region if other regions write too.
     ///   - outbox: Runs statements in the database that has the outbox; nil if this region has no database.
+    ///   - writesCommute: Whether your writes can be applied in any order, so that those which this region relays after a
+    ///     failover may still be delivered.
     ///   - readmits: Whether to readmit a demoted region automatically once it responds again and has caught up.
     public convenience init(
         _ controller: RegionFailoverController,
         sinks: [RegionID: any ReplayTarget],
         outbox: Query?,
+        writesCommute: Bool = false,
         readmits: Bool = true
     ) {
         let (region, logger) = (controller.configuration.local, controller.store.options.logger)
         let others = sinks.keys.filter { $0 != region }.sorted()
         let relay = outbox.map { query in
             OutboxRelay(region, to: others, query, logger, time: controller.clock.source) {
-                try await LocalQueues(controller).append(fromOutbox: $0, to: $1)
+                try await LocalQueues(controller).append(fromOutbox: $0, to: $1, commutes: writesCommute)
             }
         }
         self.init(controller, sinks: sinks, worker: relay, readmits: readmits)
@@ -73,6 +77,8 @@ public final class RegionService: Sendable {
     ///   - regions: The regions that get its writes; its own name is ignored.
     ///   - controller: The transport to the controller, such as an `HTTPLink`.
     ///   - outbox: Runs statements in the database that has the outbox.
+    ///   - writesCommute: Whether your writes can be applied in any order, so that those which this region relays after a
+    ///     failover may still be delivered.
     ///   - logger: Receives a message when the controller or the database fails.
     ///   - time: The clock for its lease and its timeouts.
     public convenience init(
@@ -80,11 +86,12 @@ public final class RegionService: Sendable {
         regions: [RegionID],
         controller: some ControllerLink,
         outbox: @escaping Query,
+        writesCommute: Bool = false,
         logger: Logger = Logger(label: "holdfast"),
         time: any TimeSource = SystemTime()
     ) {
         let relay = OutboxRelay(region, to: regions.filter { $0 != region }, outbox, logger, time: time) {
-            try await controller.append($0, to: $1)
+            try await controller.append($0, to: $1, commutes: writesCommute)
         }
         self.init(region, worker: relay, logger: logger, time: time) { try await controller.lease($0) }
     }

@@ -63,4 +63,7 @@ extension OutstandingWrite {
     ///
     /// The ID is stored in ``clock``.
     public var request: String? { RequestTable.request(in: clock).map { String(decoding: $0, as: UTF8.self) } }
+
+    /// Whether ``clock`` has something by which a receiver can order the write; a request ID is no version.
+    var hasVersion: Bool { !clock.isEmpty && RequestTable.request(in: clock) == nil }
 }

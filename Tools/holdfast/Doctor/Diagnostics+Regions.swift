@@ -100,10 +100,10 @@ extension Diagnostics {
         guard state.wal == nil, let late = state.superblock.outbox?.late[queue.region] else { return }
         warn(
             queue,
-            "\(counted(late.count, "write")) from this region's outbox arrived after it had been replaced as the "
-                + "primary, the last at \(timeText(late.last)). Late updates and deletions overwrite newer ones.",
-            "Unless all your writes can be applied in any order, compare the databases, and move to write-ahead "
-                + "replication."
+            "\(counted(late.count, "write")) from this region's outbox arrived while another region was the "
+                + "primary, the last at \(timeText(late.last)). Late writes that can be ordered were delivered, and "
+                + "any others became this region's dead letters.",
+            "Compare the regions' data, unless all your writes can be applied in any order."
         )
     }
 

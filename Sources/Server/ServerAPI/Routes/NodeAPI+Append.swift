@@ -8,53 +8,58 @@ extension NodeAPI {
     /// Queues the writes in the body of a request.
     func append(_ request: APIRequest) async throws -> APIResponse {
         let (writes, areEntries) = try Self.writes(in: request)
-        guard request.query["except"] == nil else { return try await appendFromRegion(writes, areEntries, request) }
-        let regions = try request.query.regions()
         let epoch = try request.query.number("epoch")
-        guard request.via == nil, !areEntries else {
-            return Self.response(try await appendDelivery(writes, areEntries, via: request.via, to: regions, epoch))
+        guard request.query["except"] == nil else {
+            return try await appendFromRegion(writes, areEntries, epoch, request)
         }
+        let regions = try request.query.regions()
         let target = try backend.requireTarget()
+        guard request.via == nil, !areEntries else {
+            return try await appendDelivery(writes, areEntries, via: request.via, to: regions) { requeue in
+                try await target.append(writes, to: regions, ifEpoch: epoch, waitMilliseconds: 0, as: requeue)
+            }
+        }
         return Self.response(try await target.append(writes, to: regions, ifEpoch: epoch, waitMilliseconds: 0, as: nil))
     }
 
     /// Queues writes for all regions except their sender.
-    @inline(never) private func appendFromRegion(_ writes: AppendWrites, _ areEntries: Bool, _ request: APIRequest)
-        async throws -> APIResponse
-    {
+    @inline(never) private func appendFromRegion(
+        _ writes: AppendWrites,
+        _ areEntries: Bool,
+        _ epoch: UInt64?,
+        _ request: APIRequest
+    ) async throws -> APIResponse {
         guard request.query["region"] == nil else { throw BadRequest("Give either 'region' or 'except'.") }
-        let (sender, epoch) = (try request.query.region("except"), try request.query.number("epoch"))
+        let (sender, commutes) = (try request.query.region("except"), try request.query.flag("commutes"))
         let target = try backend.requireTarget()
         let others = try target.regions(except: sender)
-        var receipts = try await appendDelivery(writes, areEntries, via: request.via, to: others, epoch)
-        let added = target.regionsAdded(to: others + [sender])
-        if !added.isEmpty {
-            receipts += try await appendDelivery(writes, areEntries, via: request.via, to: added, epoch)
+        return try await appendDelivery(writes, areEntries, via: request.via, to: others) { requeue in
+            try await target.append(
+                writes,
+                except: sender,
+                commutes: commutes,
+                ifEpoch: epoch,
+                waitMilliseconds: 0,
+                as: requeue
+            )
         }
-        return Self.response(receipts)
     }
 
-    /// Queues writes that come from another queue, and checks that they are not in a loop.
+    /// Queues writes that come from another queue with `append`, and checks that they are not in a loop.
     @inline(never) private func appendDelivery(
         _ writes: AppendWrites,
         _ areEntries: Bool,
         via path: DeliveryPath?,
         to regions: [RegionID],
-        _ epoch: UInt64?
-    ) async throws -> [AppendReceipt] {
+        _ append: (Requeue?) async throws -> [AppendReceipt]
+    ) async throws -> APIResponse {
         let receipts = try await loops.withLoopCheck(path, to: regions, of: backend) {
-            try await backend.requireTarget().append(
-                writes,
-                to: regions,
-                ifEpoch: epoch,
-                waitMilliseconds: 0,
-                as: areEntries ? Requeue() : nil
-            )
+            try await append(areEntries ? Requeue() : nil)
         }
         if areEntries, case .known(let known) = writes {
             for receipt in receipts { try await loops.checkNotMoved(known, receipt, of: backend) }
         }
-        return receipts
+        return Self.response(receipts)
     }
 
     @inline(never) private static func response(_ receipts: [AppendReceipt]) -> APIResponse {

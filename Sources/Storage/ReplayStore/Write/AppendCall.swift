@@ -50,6 +50,9 @@ package final class AppendCall: Sendable {
         if case .single(let single) = content { [CheckedWrites.Run(single[0])] } else { writes.runs }
     }
 
+    /// The origin of the first write; nil if there is none, or it has no identity yet.
+    package var firstOrigin: RegionID? { runs.first?.origin }
+
     /// The frames that have been encoded for this append alone.
     var frames: [PreparedFrame] {
         if case .frames(let frames) = content { frames } else { [] }

@@ -145,6 +145,20 @@ extension StoreTransaction {
         return try admissions.map { admission throws(HoldfastError) in try enqueue(call, admission) }
     }
 
+    /// Runs `other` and then queues `call`, but changes nothing if either is refused.
+    ///
+    /// The writes of `call` must have identities, and `other` must not append to the queues of `call`.
+    mutating func append(_ call: AppendCall, after other: (inout Self) throws(HoldfastError) -> Void)
+        throws(HoldfastError) -> [AppendReceipt]
+    {
+        var admissions = try call.regions.map { region throws(HoldfastError) in
+            try admit(call, to: try queue(region))
+        }
+        try checkCapacity(for: call, admissions: &admissions)
+        try other(&self)
+        return try admissions.map { admission throws(HoldfastError) in try enqueue(call, admission) }
+    }
+
     /// Checks that each queue has room for the call, and decides which entries must leave for it.
     ///
     /// An error for a call that can never fit takes precedence over the others, so that the caller does not wait in
@@ -222,7 +236,7 @@ extension StoreTransaction {
     /// Returns the sorted indices of the append's writes that are duplicates.
     ///
     /// `departed` is the identity of the first previously accepted write if all their originals have left the queue.
-    private mutating func findDuplicates(
+    mutating func findDuplicates(
         of call: AppendCall,
         in queue: QueueState
     ) throws(HoldfastError) -> (indexes: [Int], departed: WriteIdentity?) {
