@@ -1,3 +1,4 @@
+internal import HTTPTransport
 internal import Holdfast
 private import HoldfastPlatform
 internal import HoldfastServerAPI
@@ -59,6 +60,31 @@ struct MemberOptions: Sendable {
             }
             sinks[region] = try Self.receiver(sink, "the sink '\(name)'", at: ["sinks", name], in: directory)
         }
+        if let controller { sinks = try Self.outboxSinks(sinks, of: controller.region, at: controller.address) }
+    }
+
+    /// The sinks of the outbox of `region`: the given ones, or else one that leads to its controller.
+    private static func outboxSinks(_ given: [RegionID: Receiver], of region: RegionID, at controller: Receiver)
+        throws(JSONError) -> [RegionID: Receiver]
+    {
+        for (name, sink) in given where sink.address.values(of: "except").contains(where: { $0 != region.rawValue }) {
+            throw JSONError(
+                "the sink '\(name)' names another region in 'except' than \"controller\" does, so that region would "
+                    + "miss this one's writes. Use 'except=\(region)', or omit \"sinks\""
+            )
+        }
+        guard given.isEmpty else { return given }
+        func route(_ base: String) -> String {
+            HTTPAddress.text(of: "append", at: base, parameters: ["except=\(region)"])
+        }
+        var sink = controller
+        do throws(HTTPAddress.Fault) {
+            sink.address = try HTTPAddress(route(controller.address.text))
+        } catch {
+            throw JSONError("the URL of \"controller\" is invalid: \(error)")
+        }
+        sink.address.written = controller.address.written.map(route)
+        return ["controller": sink]
     }
 
     private static func receiver(

@@ -32,6 +32,19 @@ package struct HTTPAddress: Sendable, Equatable {
         text.replacing(#/^([^/]*://)?[^/?\#]*@/#) { $0.output.1 ?? "" }
     }
 
+    /// The values of a parameter of the query.
+    package func values(of name: String) -> [String] {
+        (URLComponents(url: url, resolvingAgainstBaseURL: false)?.queryItems ?? []).filter { $0.name == name }
+            .map { $0.value ?? "" }
+    }
+
+    /// The URL of a route of the node at `base`, whose own query is kept.
+    package static func text(of route: String, at base: String, parameters: [String]) -> String {
+        let parts = base.prefix { $0 != "#" }.split(separator: "?", maxSplits: 1).map(String.init)
+        let path = String((parts.first ?? "").reversed().drop { $0 == "/" }.reversed())
+        return "\(path)/\(route)?" + (parts.dropFirst() + parameters).joined(separator: "&")
+    }
+
     /// Parses an `http` or `https` URL; whitespace around it is ignored.
     package init(_ given: String) throws(Fault) {
         let given = given.trimmingWhitespace

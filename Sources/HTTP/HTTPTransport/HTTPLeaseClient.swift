@@ -63,12 +63,10 @@ public struct HTTPLeaseClient: Sendable {
 
     /// The characters of a region's name need no escaping.
     private func address(for request: LeaseRequest) -> String {
-        let parts = controller.text.prefix { $0 != "#" }.split(separator: "?", maxSplits: 1).map(String.init)
-        let base = String((parts.first ?? "").reversed().drop { $0 == "/" }.reversed())
         let own = [
             "region=\(request.region)", "process=\(request.process)", request.drained.map { "drained=\($0)" },
             request.waitsForBacklog ? nil : "waitsForBacklog=false",
         ]
-        return "\(base)/lead?" + (parts.dropFirst() + own.compactMap(\.self)).joined(separator: "&")
+        return HTTPAddress.text(of: "lead", at: controller.text, parameters: own.compactMap(\.self))
     }
 }
