@@ -7,9 +7,12 @@ extension RegionFailoverController {
     /// Opens the store at `path`, or creates one if there is none.
     ///
     /// A service can call this at each start. If the first start was killed while it was creating the store, the next
-    /// one creates it again. An existing store keeps its own configuration and limits, and a warning is logged if they
-    /// differ from the given ones. Use ``openOrCreate(at:applying:limits:options:time:)`` to apply the given
-    /// configuration instead, and ``setLimits(_:for:)`` to change the limits.
+    /// one creates it again.
+    ///
+    /// An existing store follows each setting that the program has changed since its last start. In the others, it keeps
+    /// what an operator has configured, and a warning is logged if that differs. Changed limits apply to the queues that
+    /// still have the program's earlier ones. Use ``openOrCreate(at:applying:limits:options:time:)`` to overwrite an
+    /// operator's configuration too.
     ///
     /// ```swift
     /// let controller = try await RegionFailoverController.openOrCreate(
@@ -23,13 +26,13 @@ extension RegionFailoverController {
     ///   store.
     /// - Parameters:
     ///   - path: The store's directory; its parent must exist.
-    ///   - configuration: The regions of a new store, and how failover treats them.
-    ///   - limits: The limits of each queue of a new store.
+    ///   - configuration: The regions, and how failover treats them.
+    ///   - limits: The limits of each queue.
     ///   - options: How the store is opened.
     ///   - time: The source of the controller's time.
     /// - Returns: The open controller.
-    /// - Throws: ``HoldfastError``, as ``open(at:options:time:)`` and
-    ///   ``create(at:configuration:limits:options:time:)``.
+    /// - Throws: ``HoldfastError``, as ``open(at:options:time:)``,
+    ///   ``create(at:configuration:limits:options:time:)`` and ``configure(_:limits:force:ifEpoch:)``.
     public static func openOrCreate(
         at path: String,
         configuration: FailoverConfiguration,
@@ -44,8 +47,7 @@ extension RegionFailoverController {
             options: options,
             time: time
         )
-        controller.logDifferences(from: configuration)
-        await controller.logDifferences(from: limits)
+        try await controller.follow(DeclaredSettings(configuration, limits: limits), overwrites: false)
         return controller
     }
 
@@ -60,8 +62,7 @@ extension RegionFailoverController {
     ///     ``openOrCreate(at:configuration:limits:options:time:)``.
     ///   - configuration: The complete configuration. If it has no `detectorPauseAfterMilliseconds`, the default that
     ///     ``run()`` sets is kept.
-    ///   - limits: The limits of each new queue. Existing queues keep theirs, and a warning is logged if they differ;
-    ///     change those with ``setLimits(_:for:)``.
+    ///   - limits: The limits of each queue, except those whose limits were changed in another way.
     ///   - options: How the store is opened.
     ///   - time: The source of the controller's time.
     /// - Returns: The open controller.
@@ -81,13 +82,7 @@ extension RegionFailoverController {
             options: options,
             time: time
         )
-        do throws(HoldfastError) {
-            try await controller.apply(configuration, limits)
-        } catch {
-            await controller.close()
-            throw error
-        }
-        await controller.logDifferences(from: limits)
+        try await controller.follow(DeclaredSettings(configuration, limits: limits), overwrites: true)
         return controller
     }
 
@@ -118,24 +113,36 @@ extension RegionFailoverController {
         return try await open(at: path, options: options, time: time)
     }
 
-    /// Replaces the stored configuration with `wanted`, and gives `limits` to the queues of the regions that it adds.
-    private func apply(_ wanted: FailoverConfiguration, _ limits: QueueLimits) async throws(HoldfastError) {
-        var wanted = wanted
-        if configuration.detectorPauseAfterMilliseconds != nil, wanted.detectorPauseAfterMilliseconds == nil {
-            // Keep the default value that `run()` has stored. Otherwise each start would change the configuration
-            // twice: clearing the value here, and setting it again in `run()`.
-            wanted.detectorPauseAfterMilliseconds = wanted.suspectAfterMilliseconds
-        }
-        let (clock, new) = (clock, wanted)
-        _ = try await store.transact { (transaction) throws(HoldfastError) in
-            let added = new.regions.filter { !transaction.regions.contains($0) }
-            let command = FailoverCommand.configure(new, limits: nil, force: false, ifEpoch: nil)
-            let outcome = try command.execute(in: &transaction, now: clock.now)
-            if !added.isEmpty {
-                try transaction.setLimits([RegionID: QueueLimits](uniqueKeysWithValues: added.map { ($0, limits) }))
+    /// Applies what the program has changed since its last start, and closes the controller if that fails.
+    ///
+    /// `overwrites`: Whether to replace the whole configuration, including an operator's changes.
+    private func follow(_ declared: DeclaredSettings, overwrites: Bool) async throws(HoldfastError) {
+        let clock = clock
+        do throws(HoldfastError) {
+            try await store.transact { [failover] (transaction) throws(HoldfastError) in
+                // Without a record, nothing tells the program's changes from an operator's, so none is applied.
+                let last = try transaction.declaredSettings() ?? declared
+                let stored = failover.working.configuration
+                let new = stored.applyingChanges(
+                    from: overwrites ? stored : last.configuration,
+                    to: declared.configuration
+                )
+                var limits: [RegionID: QueueLimits] = [:]
+                for region in new.regions {
+                    if stored.regions.contains(region), try transaction.limits(of: region) != last.limits { continue }
+                    limits[region] = declared.limits
+                }
+                let command = FailoverCommand.configure(new, limits: nil, force: false, ifEpoch: nil)
+                if new != stored { _ = try command.execute(in: &transaction, now: clock.now) }
+                try transaction.setLimits(limits)
+                try transaction.store(declared)
             }
-            return outcome
+        } catch {
+            await close()
+            throw error
         }
+        logDifferences(from: declared.configuration)
+        await logDifferences(from: declared.limits)
     }
 
     /// Logs the queues whose limits differ from the given ones, unless the program has given none.
@@ -169,6 +176,33 @@ extension RegionFailoverController {
 }
 
 extension FailoverConfiguration {
+    /// This stored configuration with each setting in which `new` differs from `old`.
+    fileprivate func applyingChanges(from old: Self, to new: Self) -> Self {
+        var result = self
+        func follow<Value: Equatable>(_ path: WritableKeyPath<Self, Value>) {
+            if old[keyPath: path] != new[keyPath: path] { result[keyPath: path] = new[keyPath: path] }
+        }
+        follow(\.local)
+        follow(\.tiers)
+        follow(\.suspectAfterMilliseconds)
+        follow(\.historyCapacity)
+        follow(\.detectorPauseAfterMilliseconds)
+        follow(\.automaticFailover)
+        follow(\.leaseMilliseconds)
+        if old.regions != new.regions {
+            // An operator's additions and removals of other regions stay.
+            result.regions =
+                new.regions.filter { regions.contains($0) || !old.regions.contains($0) }
+                + regions.filter { !new.regions.contains($0) && !old.regions.contains($0) }
+        }
+        if detectorPauseAfterMilliseconds != nil, result.detectorPauseAfterMilliseconds == nil {
+            // Keep the default value that `run()` has stored. Otherwise each start would change the configuration
+            // twice: clearing the value here, and setting it again in `run()`.
+            result.detectorPauseAfterMilliseconds = result.suspectAfterMilliseconds
+        }
+        return result
+    }
+
     /// Describes each setting in which this stored configuration differs from `wanted`, with both values.
     fileprivate func differences(from wanted: Self) -> [String] {
         var differences: [String] = []

@@ -26,6 +26,7 @@ package enum RowRules {
 
     private static func checkSuperblockRow(_ key: [UInt8], _ fields: [UInt8]) throws(FormatError) {
         if key == ComparisonReport.key { _ = try ComparisonReport(decoding: fields.span) }
+        if key == DeclaredSettings.key { _ = try DeclaredSettings(decoding: fields.span) }
         if key.starts(with: RequeueRow.keyPrefix) { _ = try RequeueRow(key: key, decoding: fields.span) }
         guard key == Key.text(Superblock.Name.incomplete.rawValue) else { return }
         try checkRoundTrip(fields, [1], "the row 'incomplete'")

@@ -36,6 +36,8 @@ package struct Superblock: Sendable, Hashable {
     package var outbox: OutboxRecord?
     /// The encoded ``ComparisonReport``, which is decoded on demand.
     package var comparison: [UInt8]?
+    /// The encoded ``DeclaredSettings``; nil unless a program has opened the store with `openOrCreate`.
+    package var declared: [UInt8]?
     /// A log index through which a replica has processed every entry, including those that are not commands; 0 if none
     /// was recorded.
     ///
@@ -91,6 +93,7 @@ package struct Superblock: Sendable, Hashable {
     /// are optional too.
     package enum Name: String, CaseIterable, Sendable {
         case format, store, mode, queues, incomplete, backup, clock, journal, outbox, comparison, processed, unqueued
+        case declared
 
         /// Whether only the store of a replica can have the row.
         package var isOfReplica: Bool { self == .processed || self == .unqueued }
@@ -117,6 +120,7 @@ package struct Superblock: Sendable, Hashable {
         if let journal { rows.append((.journal, journal.encoded())) }
         if let outbox { rows.append((.outbox, outbox.encoded())) }
         if let comparison { rows.append((.comparison, comparison)) }
+        if let declared { rows.append((.declared, declared)) }
         if processedIndex > 0 { rows.append((.processed, [UInt8](bigEndian: processedIndex))) }
         if !unqueued.isEmpty { rows.append((.unqueued, UnqueuedWrites.encode(unqueued))) }
         return rows
@@ -157,6 +161,7 @@ package struct Superblock: Sendable, Hashable {
         }
         outbox = try fields(.outbox).map { (fields) throws(FormatError) in try OutboxRecord(decoding: fields.span) }
         comparison = try fields(.comparison)
+        declared = try fields(.declared)
         if let row = try fields(.processed) { processedIndex = try ControllerRows.number(decoding: row.span) }
         if let row = try fields(.unqueued) { unqueued = try UnqueuedWrites.decode(row.span) }
         guard (incompatibleFeatures & Self.journalFeature != 0) == (journal?.id != nil) else {

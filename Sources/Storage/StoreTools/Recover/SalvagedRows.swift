@@ -145,7 +145,7 @@ struct SalvagedRows {
         case .clock: return (try? StoreClock(decoding: known.span))?.isSetBack == true
         // The last 8 bytes are the highest log index in the row.
         case .processed, .unqueued: return fields.suffix(8).lexicographicallyPrecedes(known.suffix(8))
-        case .store, .mode, .incomplete, .backup, .comparison: return false
+        case .store, .mode, .incomplete, .backup, .comparison, .declared: return false
         }
     }
 
