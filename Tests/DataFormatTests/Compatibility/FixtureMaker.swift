@@ -388,7 +388,7 @@ struct FixtureMaker {
     private func makeWAL() async throws {
         let controller = try await create("wal")
         let queues = LocalQueues(controller)
-        try await queues.append(fromOutbox: [Self.write(2, origin: "eu")], to: ["us"])
+        try await queues.append(fromOutbox: [Self.write(2, origin: "eu")], to: ["us"], commutes: true)
         try await controller.acknowledge("us", through: 1)
         _ = try await controller.commit(.wal(.start(nonce: 1)))
         let log = try #require(try await queues.read { (view) throws(HoldfastError) in try view.wal() }).id

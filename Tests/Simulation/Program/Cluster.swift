@@ -107,6 +107,8 @@ final class Cluster: @unchecked Sendable {
         member.start { [self] member, process in
             var options = StoreOptions(logger: report.logger(for: process.endpoint))
             options.listens = false
+            // Like a node, the controller serves no region itself, so the primary must send its own heartbeats.
+            options.isPartOfService = false
             // A kill copies every file, so a large reserve would only make it slow.
             options.acknowledgeReserveBytes = 1 << 20
             if case .none = engine { return try await runLocalController(member, process, options) }
@@ -133,7 +135,7 @@ final class Cluster: @unchecked Sendable {
         )
         process.controller = .local(controller)
         let delivery = Task { try await deliver(.local(controller), from: process.endpoint) }
-        let failure = await controller.tickUntilCancelled(isLocalAlive: false)
+        let failure = await controller.tickUntilCancelled()
         delivery.cancel()
         _ = await delivery.result
         await controller.close()

@@ -131,8 +131,7 @@ enum Controller {
 
     var target: any ControlTarget {
         switch self {
-        // Like a node, the controller serves no region itself, so the primary must send its own heartbeats.
-        case .local(let controller): LocalQueues(controller, hearsPrimary: false)
+        case .local(let controller): LocalQueues(controller)
         case .replicated(let controller): controller.target
         }
     }
