@@ -71,9 +71,9 @@ public struct Closing: Sendable, Hashable {
 /// The lease state of a failover machine: the longest lease of the epoch, and the pending change of primary.
 ///
 /// A lease is a time-limited permission for the primary to accept writes without asking the controller each time. The
-/// machine records neither the holders nor the expiry times, so only the first grant of an epoch can change this record.
-/// Instead, a change of primary stops all grants and then waits for the longest lease that can have been granted in
-/// this epoch, plus a safety margin. See ``Closing`` for the protocol.
+/// machine records neither the holders nor the expiry times, so only the first grant of an epoch can change this
+/// record. Instead, a change of primary stops all grants and then waits for the longest lease that can have been
+/// granted in this epoch, plus a safety margin. See ``Closing`` for the protocol.
 public struct LeaseRecord: Sendable, Hashable {
     /// The duration of a lease if the configuration has none, in milliseconds.
     public static let defaultMilliseconds: Int64 = 1000
@@ -92,8 +92,8 @@ public struct LeaseRecord: Sendable, Hashable {
     public package(set) var awaitsPrimary = false
     /// How many positions the primary's queue had assigned at its promotion; the entries among them are its backlog.
     ///
-    /// Unlike a position, a count stays valid when a rollback shifts the queue. It is nil for the first primary, and for
-    /// one that was promoted under the legacy rules.
+    /// Unlike a position, a count stays valid when a rollback shifts the queue. It is nil for the first primary, and
+    /// for one that was promoted under the legacy rules.
     package var backlogPositions: UInt64?
     /// The regions that have sent a heartbeat of their own since the last promotion; nil once the primary has.
     package var heardSincePromotion: Set<RegionID>?

@@ -8,8 +8,8 @@ extension FailoverMachine {
     /// The duration of the lease to grant to a region now, in milliseconds; nil if the request must be refused.
     ///
     /// Only the primary gets a lease, only after ``recordKeeper(in:)``, and only while no change of primary is pending.
-    /// Grant a lease only from a linearizable read, that is, from state that includes every command committed before the
-    /// request arrived. A stale replica could otherwise grant one after a change of primary has begun.
+    /// Grant a lease only from a linearizable read, that is, from state that includes every command committed before
+    /// the request arrived. A stale replica could otherwise grant one after a change of primary has begun.
     public func lease(for region: RegionID) -> Int64? {
         guard region == actingPrimary, leases.closing == nil, !leases.awaitsPrimary else { return nil }
         guard leases.needsClosing || hasLegacyRules else { return nil }

@@ -26,8 +26,8 @@ public struct FailoverMachine: Sendable, Hashable {
     var regions: [RegionStatus]
     /// Whether the machine decides as release 1.5.0 did, which a replicated log requires until its version is raised.
     ///
-    /// Under those rules, an incomplete region can be promoted, and neither grants nor heartbeats are recorded. The flag
-    /// is not part of a snapshot.
+    /// Under those rules, an incomplete region can be promoted, and neither grants nor heartbeats are recorded. The
+    /// flag is not part of a snapshot.
     package var hasLegacyRules = false
 
     /// Creates the machine of a new deployment.

@@ -9,10 +9,10 @@ extension RegionFailoverController {
     /// A service can call this at each start. If the first start was killed while it was creating the store, the next
     /// one creates it again.
     ///
-    /// An existing store follows each setting that the program has changed since its last start. In the others, it keeps
-    /// what an operator has configured, and a warning is logged if that differs. Changed limits apply to the queues that
-    /// still have the program's earlier ones. Use ``openOrCreate(at:applying:limits:options:time:)`` to overwrite an
-    /// operator's configuration too.
+    /// An existing store follows each setting that the program has changed since its last start. In the others, it
+    /// keeps what an operator has configured, and a warning is logged if that differs. Changed limits apply to the
+    /// queues that still have the program's earlier ones. Use ``openOrCreate(at:applying:limits:options:time:)`` to
+    /// overwrite an operator's configuration too.
     ///
     /// ```swift
     /// let controller = try await RegionFailoverController.openOrCreate(

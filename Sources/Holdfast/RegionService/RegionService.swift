@@ -14,9 +14,9 @@ public import ServiceLifecycle
 /// hosts the store, it also runs the controller with its control socket, replays the queues, and readmits regions that
 /// have recovered.
 ///
-/// A failover can leave writes behind in the old primary's outbox. They reach the other regions only if you declare that
-/// your writes commute, and otherwise become dead letters; see `Documentation/Outbox.md`. To lose no confirmed write of
-/// any kind, use ``ReplicatedDatabase``.
+/// A failover can leave writes behind in the old primary's outbox. They reach the other regions only if you declare
+/// that your writes commute, and otherwise become dead letters; see `Documentation/Outbox.md`. To lose no confirmed
+/// write of any kind, use ``ReplicatedDatabase``.
 ///
 /// The relay adapts the size of its batches: they grow from 500 to 16,384 writes during a backlog, and shrink after a
 /// slow or failed append. A batch holds at most 4 MiB, unless it consists of one larger write.
@@ -50,8 +50,8 @@ public final class RegionService: Sendable {
     ///   - controller: The controller, whose ``TimeSource`` the service uses; ``run()`` closes it.
     ///   - sinks: The target of each region that gets writes. Include this region if other regions write too.
     ///   - outbox: Runs statements in the database that has the outbox; nil if this region has no database.
-    ///   - writesCommute: Whether your writes can be applied in any order, so that those which this region relays after a
-    ///     failover may still be delivered.
+    ///   - writesCommute: Whether your writes can be applied in any order, so that those which this region relays after
+    ///     a failover may still be delivered.
     ///   - readmits: Whether to readmit a demoted region automatically once it responds again and has caught up.
     public convenience init(
         _ controller: RegionFailoverController,
@@ -77,8 +77,8 @@ public final class RegionService: Sendable {
     ///   - regions: The regions that get its writes; its own name is ignored.
     ///   - controller: The transport to the controller, such as an `HTTPLink`.
     ///   - outbox: Runs statements in the database that has the outbox.
-    ///   - writesCommute: Whether your writes can be applied in any order, so that those which this region relays after a
-    ///     failover may still be delivered.
+    ///   - writesCommute: Whether your writes can be applied in any order, so that those which this region relays after
+    ///     a failover may still be delivered.
     ///   - logger: Receives a message when the controller or the database fails.
     ///   - time: The clock for its lease and its timeouts.
     public convenience init(

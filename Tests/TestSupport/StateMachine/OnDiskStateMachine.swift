@@ -1,7 +1,8 @@
 package import RaftApply
 package import ReplayStore
 
-/// The calls of `FailoverStateMachine` that ``StateMachineConformance`` checks, and that its own tests break on purpose.
+/// The calls of `FailoverStateMachine` that ``StateMachineConformance`` checks, and that its own tests break on
+/// purpose.
 package protocol OnDiskStateMachine: Sendable {
     var applied: AppliedPosition { get }
     func apply(_ entries: [LogEntry]) async throws(HoldfastError) -> [AppliedEntry]

@@ -113,7 +113,8 @@ extension Diagnostics {
         let isExplained = state.hasUnqueuedWrites(for: queue.region)
         if problems.contains(.needsResync), !state.machine.leases.awaitsPrimary, !isExplained {
             let message =
-                "Writes for this region are missing, so replay alone cannot bring it up to date. No failover chooses it."
+                "Writes for this region are missing, so replay alone cannot bring it up to date. "
+                + "No failover chooses it."
             let action = advice("region clear-resync", "--region \(queue.region)", state)
             warn(queue, message, "First copy the data to it. \(action)")
         }
@@ -125,8 +126,8 @@ extension Diagnostics {
         }
         if problems.contains(.deadLetters) {
             let message =
-                "This region has \(counted(queue.dead, "dead letter")): writes that were rejected or parked. No failover "
-                + "chooses it."
+                "This region has \(counted(queue.dead, "dead letter")): writes that were rejected or parked. "
+                + "No failover chooses it."
             warn(queue, message, "Run: holdfast dlq list \(rest)")
         }
     }

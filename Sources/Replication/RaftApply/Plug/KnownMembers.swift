@@ -2,8 +2,8 @@ internal import ReplayStore
 
 /// The other members that a plug has heard from, which it keeps in a file so that a restart does not hide an absent one.
 ///
-/// Without that record, a restarted leader would complete an upgrade while an older member is down, and a plug would take
-/// its own clock for a majority.
+/// Without that record, a restarted leader would complete an upgrade while an older member is down, and a plug would
+/// take its own clock for a majority.
 struct KnownMembers: Sendable {
     static let fileName = "holdfast-members"
     private static let fileBytesMax = 64 << 10

@@ -116,12 +116,14 @@ extension ReplicatedController {
     /// Completes an upgrade without waiting for the members that are absent.
     ///
     /// You need this only while a member of an earlier release stays down, because the leader completes an upgrade by
-    /// itself once all members run this release. ``health()`` names the members that it waits for. If one of them returns,
-    /// it stops with `unknownCommand`, and continues once it is upgraded. The call is idempotent, and cannot be undone.
+    /// itself once all members run this release. ``health()`` names the members that it waits for. If one of them
+    /// returns, it stops with `unknownCommand`, and continues once it is upgraded. The call is idempotent, and cannot
+    /// be undone.
     ///
     /// - Parameter members: If given, the call fails unless at least this many members are running.
-    /// - Throws: `HoldfastError`, with `illegalTransition` if a member of an earlier release has reported in the last ten
-    ///   seconds or too few members run, `invalidConfiguration` if `members` is less than 1, or an error of the proposal.
+    /// - Throws: `HoldfastError`, with `illegalTransition` if a member of an earlier release has reported in the last
+    ///   ten seconds or too few members run, `invalidConfiguration` if `members` is less than 1, or an error of the
+    ///   proposal.
     public func raiseVersion(members: Int? = nil) async throws(HoldfastError) {
         guard members ?? 1 >= 1 else { throw .invalid(field: "members", "A cluster has at least one member.") }
         try await replica.catchUp()

@@ -19,8 +19,8 @@ package struct OutboxSender: Sendable, Hashable {
 extension StoreTransaction {
     /// Queues writes from an outbox, and counts them as late writes if their sender is not the region `primary`.
     ///
-    /// A late write would overwrite newer ones, unless its receivers can order it. If `canOrder` denies that, it becomes
-    /// a dead letter of its sender instead, and the sender is marked: its data now differs from the primary's.
+    /// A late write would overwrite newer ones, unless its receivers can order it. If `canOrder` denies that, it
+    /// becomes a dead letter of its sender instead, and the sender is marked: its data now differs from the primary's.
     ///
     /// - Throws: `identityConflict` with the field `outbox` if a new write of a table reuses a relayed number. The
     ///   error's `identity` is that of the first such write.
