@@ -1,5 +1,7 @@
 """holdfast.Lease against a real node, through a proxy that records its requests."""
 
+import asyncio
+import contextvars
 import json
 import multiprocessing
 import os
@@ -154,7 +156,74 @@ class LeaseTest(ProgramTest):
             self.wait_for_responses_with("validMs")
         self.assertRegex("\n".join(log.output), r"\A.*request failed.*\n.*succeed again.\Z")
 
-    def test_a_deployment_without_leases_gets_a_warning(self) -> None:
+    def test_a_lease_needs_no_configured_duration(self) -> None:
         self.node.post("/configure", {"leaseMs": None})
-        with self.assertLogs("holdfast") as log, holdfast.Lease(self.client, "us"):
-            until(lambda: "Leases are off" in str(log.output))
+        with self.assertNoLogs("holdfast"), holdfast.Lease(self.client, "us") as lease:
+            self.assertEqual(admitted(lease), 1)
+
+
+class DefaultEpochTest(ProgramTest):
+    """Each block stalls through a failover, so the node refuses exactly the appends that carry its epoch."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.node = self.local()
+        self.node.post("/configure", DEPLOYMENT | {"leaseMs": 1000})
+        self.client = self.enterContext(holdfast.Client(self.node.url))
+        self.lease = self.enterContext(holdfast.Lease(self.client, "us"))
+
+    def fail_over(self) -> None:
+        self.node.post("/fail?region=us&to=eu&force=true")
+        until(lambda: self.client.primary().epoch == 2)
+
+    def is_fenced(self, client: holdfast.Client | None = None, epoch: int | None = None) -> bool:
+        try:
+            (client or self.client).append("ap", holdfast.put("k", "v"), epoch=epoch)
+        except holdfast.StaleEpoch:
+            return True
+        return False
+
+    def test_only_the_appends_of_the_block_through_its_client_carry_the_epoch(self) -> None:
+        with self.lease.write(wait=60):
+            self.fail_over()
+            self.assertTrue(self.is_fenced())
+            self.assertEqual(len(self.client.read("ap")), 0)
+            self.assertFalse(self.is_fenced(epoch=2))
+            self.assertFalse(self.is_fenced(self.enterContext(holdfast.Client(self.node.url))))
+            self.assertFalse(contextvars.Context().run(self.is_fenced))
+            child = multiprocessing.get_context("fork").Process(target=lambda: sys.exit(self.is_fenced()))
+            child.start()
+            child.join()
+            self.assertEqual(child.exitcode, 0)
+        self.assertFalse(self.is_fenced())
+
+    def test_the_innermost_block_of_the_client_counts(self) -> None:
+        same = self.enterContext(holdfast.Lease(self.client, "eu"))
+        other = self.enterContext(holdfast.Lease(self.enterContext(holdfast.Client(self.node.url)), "eu"))
+        with self.lease.write(wait=60):
+            self.fail_over()
+            until(lambda: same.primary == other.primary == ("eu", 2))
+            with other.write(wait=60):
+                self.assertTrue(self.is_fenced())
+            with same.write(wait=60):
+                self.assertFalse(self.is_fenced())
+            self.assertTrue(self.is_fenced())
+
+    def test_a_task_carries_the_epoch_only_until_the_block_ends(self) -> None:
+        async def run() -> tuple[bool, bool]:
+            with self.lease.write(wait=60):
+                self.fail_over()
+                within = await asyncio.create_task(asyncio.to_thread(self.is_fenced))
+                # This task first runs at the next `await`, after the block.
+                outliving = asyncio.create_task(asyncio.to_thread(self.is_fenced))
+            return within, await outliving
+
+        self.assertEqual(asyncio.run(run()), (True, False))
+
+    def test_a_block_can_end_in_another_context(self) -> None:
+        block, entering = self.lease.write(wait=60), contextvars.Context()
+        entering.run(block.__enter__)
+        self.fail_over()
+        self.assertTrue(entering.run(self.is_fenced))
+        block.__exit__(None, None, None)
+        self.assertFalse(entering.run(self.is_fenced))

@@ -13,6 +13,7 @@ from typing import NamedTuple, Self
 
 from ._client import Client, Primary
 from ._errors import Error, NotPrimary, Rejected
+from ._leased_write import LeasedWrite
 from ._process import ForkBarrier, PerProcess, start_thread_safely
 from ._transport import Transport, target
 
@@ -64,19 +65,25 @@ class Lease:
 
     @contextlib.contextmanager
     def write(self, *, wait: float | None = None) -> Iterator[int]:
-        """Runs the block if at least half of a lease remains, and gives it the epoch to pass to `Client.append`.
+        """Runs the block if at least half of a lease remains, and gives it the lease's epoch.
 
         Otherwise it raises `NotPrimary`, or `Rejected` if the node refuses the region's name or the token. By default,
         it waits up to 5 s for the node to respond, but not for a backlog or a change of primary, because the receiver
         may need this very thread to end those. With `wait`, it waits up to that many seconds for any of the three.
+
+        While the block runs, an append through the lease's client expects that epoch unless it names its own, so a
+        block that has stalled through a failover gets `StaleEpoch`. This covers the thread or task that has entered the
+        block, and those that inherit its `contextvars`, as with `asyncio.create_task` and `asyncio.to_thread`. Pass the
+        epoch yourself in any other thread or process, and to any other client.
         """
         if (keepers := self._keeper) is None:
             message = f"Region '{self.region}' wrote nothing: its lease is not running. Use 'with', or call start()."
             raise NotPrimary(message, "notLeader")
         keeper = keepers.get()
-        write = object()
+        write = LeasedWrite(self._transport, keeper.writes)
         try:
-            yield keeper.begin_write(write, wait)
+            write.enter(keeper.begin_write(write, wait))
+            yield write.epoch
         finally:
             # This is one atomic call, so an exception from a signal handler cannot leave the write registered.
             keeper.writes.discard(write)
