@@ -1,11 +1,20 @@
 # Alert rules for Prometheus. Scrape each deployment as a separate job whose name begins with "holdfast".
 # The annotation `page` names the section of the manual that says what to do. The package installs the manual in
 # /usr/share/doc/holdfast, and the repository has it in Documentation/.
+#
+# If a target has a label with the same name as a metric's, Prometheus renames the metric's label to exported_NAME. That
+# is common for `region` in a cloud, and for `endpoint` with a ServiceMonitor, so the rules use label_replace to get
+# those two back. Give the targets none of the labels `state`, `kind`, `member`, `path`, `table` and `range`, and give
+# each target of a job its own `instance`.
 groups:
   - name: holdfast-queues
     rules:
       - alert: HoldfastPrimarySilent
-        expr: max by (job, region) (holdfast_region_state{state=~"suspect|failed"} and on (job, instance, region) holdfast_acting_primary == 1) == 1
+        expr: |
+          max by (job, region) (
+            label_replace(holdfast_region_state{state=~"suspect|failed"}, "region", "$1", "exported_region", "(.+)")
+            and on (job, instance, region) label_replace(holdfast_acting_primary, "region", "$1", "exported_region", "(.+)") == 1
+          ) == 1
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -13,14 +22,14 @@ groups:
           page: Runbook.md#a-region-fails
 
       - alert: HoldfastPrimaryBlocked
-        expr: max by (job, region) (holdfast_primary_blocked_seconds) > 30
+        expr: max by (job, region) (label_replace(holdfast_primary_blocked_seconds, "region", "$1", "exported_region", "(.+)")) > 30
         labels: {severity: critical}
         annotations:
           summary: "The acting primary {{ $labels.region }} has been unable to confirm writes for {{ $value | humanizeDuration }}."
           page: Runbook.md#the-primary-is-blocked
 
       - alert: HoldfastRegionSilent
-        expr: max by (job, region) (holdfast_region_state{state=~"suspect|failed"}) == 1
+        expr: max by (job, region) (label_replace(holdfast_region_state{state=~"suspect|failed"}, "region", "$1", "exported_region", "(.+)")) == 1
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -28,7 +37,7 @@ groups:
           page: Runbook.md#a-secondary-is-silent
 
       - alert: HoldfastQueueOld
-        expr: max by (job, region) (holdfast_queue_oldest_seconds) > 240
+        expr: max by (job, region) (label_replace(holdfast_queue_oldest_seconds, "region", "$1", "exported_region", "(.+)")) > 240
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -36,7 +45,7 @@ groups:
           page: Runbook.md#a-queue-does-not-drain
 
       - alert: HoldfastQueueNearlyFull
-        expr: max by (job, region) (holdfast_queue_limit_ratio) > 0.8
+        expr: max by (job, region) (label_replace(holdfast_queue_limit_ratio, "region", "$1", "exported_region", "(.+)")) > 0.8
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -52,7 +61,7 @@ groups:
           page: Runbook.md#a-queue-is-nearly-full
 
       - alert: HoldfastDeadLetters
-        expr: max by (job, region) (holdfast_dead_letters) > 0
+        expr: max by (job, region) (label_replace(holdfast_dead_letters, "region", "$1", "exported_region", "(.+)")) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -60,7 +69,7 @@ groups:
           page: Runbook.md#a-region-refuses-a-write
 
       - alert: HoldfastNeedsResync
-        expr: max by (job, region) (holdfast_needs_resync) == 1
+        expr: max by (job, region) (label_replace(holdfast_needs_resync, "region", "$1", "exported_region", "(.+)")) == 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -77,14 +86,14 @@ groups:
           page: Runbook.md#committed-writes-were-not-queued
 
       - alert: HoldfastRowsDiffer
-        expr: max by (job, region, table, range) (holdfast_rows_differ) == 1
+        expr: max by (job, region, table, range) (label_replace(holdfast_rows_differ, "region", "$1", "exported_region", "(.+)")) == 1
         labels: {severity: critical}
         annotations:
           summary: "The rows of region {{ $labels.region }} differ from those of other regions{{ if $labels.table }} in table {{ $labels.table }} ({{ $labels.range }}){{ end }}."
           page: Runbook.md#the-databases-differ
 
       - alert: HoldfastReplayPaused
-        expr: max by (job, region) (holdfast_paused) == 1
+        expr: max by (job, region) (label_replace(holdfast_paused, "region", "$1", "exported_region", "(.+)")) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -92,7 +101,7 @@ groups:
           page: Runbook.md#a-replay-is-paused
 
       - alert: HoldfastAwaitsReadmission
-        expr: max by (job, region) (holdfast_awaits_readmission) == 1
+        expr: max by (job, region) (label_replace(holdfast_awaits_readmission, "region", "$1", "exported_region", "(.+)")) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -123,7 +132,7 @@ groups:
       - record: job_region:holdfast_acting_primary:max
         expr: |
           max by (job, region) (
-            holdfast_acting_primary and on (job, instance)
+            label_replace(holdfast_acting_primary, "region", "$1", "exported_region", "(.+)") and on (job, instance)
             holdfast_epoch >= on (job) group_left max by (job) (max_over_time(holdfast_epoch[15m]))
           )
 
@@ -198,7 +207,7 @@ groups:
   - name: holdfast-replicas
     rules:
       - alert: HoldfastWriteRefused
-        expr: max by (job, region) (holdfast_replay_refused_position) > 0
+        expr: max by (job, region) (label_replace(holdfast_replay_refused_position, "region", "$1", "exported_region", "(.+)")) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -237,7 +246,7 @@ groups:
           page: Runbook.md#etcd-is-unreachable
 
       - alert: HoldfastEtcdNearlyFull
-        expr: max by (job, endpoint) (holdfast_etcd_quota_ratio) >= 0.7
+        expr: max by (job, endpoint) (label_replace(holdfast_etcd_quota_ratio, "endpoint", "$1", "exported_endpoint", "(.+)")) >= 0.7
         for: 1m
         labels: {severity: warning}
         annotations:

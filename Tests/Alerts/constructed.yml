@@ -358,3 +358,63 @@ tests:
         exp_samples:
           - {"labels": "{alertname=\"HoldfastQueueOld\", job=\"holdfast-us\"}", "value": 1}
           - {"labels": "{alertname=\"HoldfastRegionSilent\", job=\"holdfast-us\"}", "value": 1}
+  - name: the targets have their own label `region`, while the primary changes and each region has its own problems
+    interval: 1m
+    input_series:
+      - series: 'holdfast_epoch{job="holdfast",instance="c1",region="dc1"}'
+        values: '1x1 2x8'
+      - series: 'holdfast_acting_primary{job="holdfast",instance="c1",region="dc1",exported_region="us"}'
+        values: '1x1 0x8'
+      - series: 'holdfast_acting_primary{job="holdfast",instance="c1",region="dc1",exported_region="eu"}'
+        values: '0x1 1x8'
+      - series: 'holdfast_region_state{job="holdfast",instance="c1",region="dc1",exported_region="us",state="failed"}'
+        values: '0x1 1x8'
+      - series: 'holdfast_region_state{job="holdfast",instance="c1",region="dc1",exported_region="eu",state="suspect"}'
+        values: '0x7 1x2'
+      - series: 'holdfast_primary_blocked_seconds{job="holdfast",instance="c1",region="dc1",exported_region="eu"}'
+        values: '60x10'
+      - series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="c1",region="dc1",exported_region="us"}'
+        values: '300x10'
+      - series: 'holdfast_queue_limit_ratio{job="holdfast",instance="c1",region="dc1",exported_region="us"}'
+        values: '0.9x10'
+      - series: 'holdfast_dead_letters{job="holdfast",instance="c1",region="dc1",exported_region="ap"}'
+        values: '1x10'
+      - series: 'holdfast_needs_resync{job="holdfast",instance="c1",region="dc1",exported_region="ap"}'
+        values: '1x10'
+      - series: 'holdfast_rows_differ{job="holdfast",instance="c1",region="dc1",exported_region="ap"}'
+        values: '1x10'
+      - series: 'holdfast_paused{job="holdfast",instance="c1",region="dc1",exported_region="ap"}'
+        values: '1x10'
+      - series: 'holdfast_awaits_readmission{job="holdfast",instance="c1",region="dc1",exported_region="us"}'
+        values: '1x10'
+      - series: 'holdfast_replay_refused_position{job="holdfast",instance="c1",region="dc1",exported_region="ap"}'
+        values: '7x10'
+    promql_expr_test:
+      - expr: max by (alertname, region) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 7m
+        exp_samples:
+          - {"labels": "{alertname=\"HoldfastPrimaryChanged\", region=\"eu\"}", "value": 1}
+          - {"labels": "{alertname=\"HoldfastPrimaryBlocked\", region=\"eu\"}", "value": 1}
+          - {"labels": "{alertname=\"HoldfastRegionSilent\", region=\"us\"}", "value": 1}
+          - {"labels": "{alertname=\"HoldfastQueueOld\", region=\"us\"}", "value": 1}
+          - {"labels": "{alertname=\"HoldfastQueueNearlyFull\", region=\"us\"}", "value": 1}
+          - {"labels": "{alertname=\"HoldfastAwaitsReadmission\", region=\"us\"}", "value": 1}
+          - {"labels": "{alertname=\"HoldfastDeadLetters\", region=\"ap\"}", "value": 1}
+          - {"labels": "{alertname=\"HoldfastNeedsResync\", region=\"ap\"}", "value": 1}
+          - {"labels": "{alertname=\"HoldfastRowsDiffer\", region=\"ap\"}", "value": 1}
+          - {"labels": "{alertname=\"HoldfastReplayPaused\", region=\"ap\"}", "value": 1}
+          - {"labels": "{alertname=\"HoldfastWriteRefused\", region=\"ap\"}", "value": 1}
+      - expr: max by (alertname, region) (ALERTS{alertname="HoldfastPrimarySilent", alertstate="firing"})
+        eval_time: 9m
+        exp_samples:
+          - {"labels": "{alertname=\"HoldfastPrimarySilent\", region=\"eu\"}", "value": 1}
+  - name: a ServiceMonitor gives the target the label `endpoint`, and a member of etcd fills up
+    interval: 1m
+    input_series:
+      - series: 'holdfast_etcd_quota_ratio{job="holdfast",instance="r1",endpoint="http",exported_endpoint="e1:2379"}'
+        values: '0.8x3'
+    promql_expr_test:
+      - expr: max by (alertname, endpoint) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - {"labels": "{alertname=\"HoldfastEtcdNearlyFull\", endpoint=\"e1:2379\"}", "value": 1}
