@@ -5,6 +5,7 @@ import contextvars
 import json
 import multiprocessing
 import os
+import queue
 import subprocess
 import sys
 import threading
@@ -71,6 +72,38 @@ class LeaseTest(ProgramTest):
         until(lambda: lease.primary)
         self.assertEqual(admitted(lease, 0), 1)
         clock.return_value = 100.51
+        self.assertRaises(holdfast.NotPrimary, admitted, lease, 0)
+
+    def test_a_single_lost_renewal_stops_no_write(self) -> None:
+        clock = self.enterContext(mock.patch("holdfast._lease._now", return_value=100))
+        lease, attempt = holdfast.Lease(self.client, "us"), self.client._transport.attempt
+        timeouts, is_lost = queue.Queue[float](), queue.Queue[bool]()
+
+        def wait_for_fate(method: str, path: str, decode: Any, seconds: float) -> object:
+            timeouts.put(seconds)
+            if is_lost.get():
+                clock.return_value += seconds
+                raise holdfast.OutcomeUnknown("timed out", "timeout")
+            return attempt(method, path, decode, 60)
+
+        def end_attempt(*, lost: bool) -> float:
+            """Returns the timeout of the next attempt, once that has begun."""
+            is_lost.put(lost)
+            return timeouts.get(timeout=60)
+
+        self.enterContext(mock.patch.object(self.client._transport, "attempt", wait_for_fate))
+        self.enterContext(lease)
+        self.addCleanup(lambda: (lease._keeper.get()._stopped.set(), is_lost.put(False)))
+        timeouts.get(timeout=60)
+        with self.assertNoLogs("holdfast"):
+            self.assertEqual([end_attempt(lost=False), end_attempt(lost=True)], [0.25, 1])
+            self.assertEqual(admitted(lease, 0), 1)
+            clock.return_value = 100.3
+            end_attempt(lost=False)
+        # The new lease counts from the second attempt, which began at 100.25.
+        clock.return_value = 100.74
+        self.assertEqual(admitted(lease, 0), 1)
+        clock.return_value = 100.76
         self.assertRaises(holdfast.NotPrimary, admitted, lease, 0)
 
     def test_a_promoted_region_writes_only_after_its_backlog(self) -> None:

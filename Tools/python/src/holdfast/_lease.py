@@ -119,6 +119,8 @@ class _Keeper:
         self._transport, self._region, self._is_drained = transport, region, is_drained
         self._process = 1 + secrets.randbits(52)
         self._timeouts = 0
+        # How long the last successful request took, in seconds.
+        self._round_trip = 0.0
         self._stopped, self._fork_barrier = threading.Event(), ForkBarrier()
         # The blocks of `Lease.write` that are running. They are added under the lock.
         self.writes: set[object] = set()
@@ -195,11 +197,8 @@ class _Keeper:
 
     def _renew(self, drained: int | None, sent: float) -> _Response | None:
         path = target("/lead", region=self._region, process=self._process, drained=drained)
-        # The timeout doubles, so that a region with slow handshakes still gets through.
-        seconds = max(1 << min(self._timeouts, 4), 8 * self._interval)
         try:
-            with self._fork_barrier.lock:
-                response = self._transport.attempt("POST", path, _Response.decode, seconds)
+            response, sent = self._request_lease(path, sent)
         except Exception as error:
             if isinstance(error, Error) and error.code == "timeout":
                 self._timeouts += 1
@@ -208,6 +207,7 @@ class _Keeper:
             with self._lock:
                 self._failure = error
             return None
+        self._round_trip = _now() - sent
         if self._failure:
             logger.warning("The lease requests of region '%s' succeed again.", self._region)
         with self._lock:
@@ -219,6 +219,27 @@ class _Keeper:
                 self._until = 0
             self._changed.notify_all()
         return response
+
+    def _request_lease(self, path: str, sent: float) -> tuple[_Response, float]:
+        """Returns the response, and the time at which its request was sent.
+
+        A renewal first gets half of the time for which writes may still begin. That leaves the other half for a second
+        attempt, so a single lost request stops no write. The timeout of any other attempt doubles after each expiry, so
+        that a region with slow handshakes still gets through.
+        """
+        half = (self._until - sent) / 2
+        if half > 2 * self._round_trip and half >= self._interval:
+            try:
+                return self._attempt(path, half), sent
+            except Error as error:
+                if error.code != "timeout" or self._stopped.is_set():
+                    raise
+            sent = _now()
+        return self._attempt(path, max(1 << min(self._timeouts, 4), 8 * self._interval)), sent
+
+    def _attempt(self, path: str, seconds: float) -> _Response:
+        with self._fork_barrier.lock:
+            return self._transport.attempt("POST", path, _Response.decode, seconds)
 
     def _has_drained(self) -> bool:
         with self._lock:
