@@ -418,3 +418,41 @@ tests:
         eval_time: 3m
         exp_samples:
           - {"labels": "{alertname=\"HoldfastEtcdNearlyFull\", endpoint=\"e1:2379\"}", "value": 1}
+  - name: controllers with and without leases start again with empty stores, beside a new one and one empty replica
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_epoch{job="holdfast-leases",instance="n"}', values: '3x1 0x8'}
+      - {series: 'holdfast_lease_granted{job="holdfast-leases",instance="n"}', values: '1x1 stale'}
+      - {series: 'holdfast_problems{job="holdfast-leases",instance="n",kind="noDeployment"}', values: '0x1 1x8'}
+      - {series: 'holdfast_epoch{job="holdfast-plain",instance="n"}', values: '1x1 0x8'}
+      - {series: 'holdfast_problems{job="holdfast-plain",instance="n",kind="noDeployment"}', values: '0x1 1x8'}
+      - {series: 'holdfast_epoch{job="holdfast-new",instance="n"}', values: '0x10'}
+      - {series: 'holdfast_problems{job="holdfast-new",instance="n",kind="noDeployment"}', values: '1x10'}
+      - {series: 'holdfast_epoch{job="holdfast-replicas",instance="r1"}', values: '1x1 0x8'}
+      - {series: 'holdfast_problems{job="holdfast-replicas",instance="r1",kind="noDeployment"}', values: '0x1 1x8'}
+      - {series: 'holdfast_epoch{job="holdfast-replicas",instance="r2"}', values: '1x10'}
+      - {series: 'holdfast_lease_granted{job="holdfast-replicas",instance="r2"}', values: '1x10'}
+    promql_expr_test:
+      - expr: max by (alertname, job) (max_over_time(ALERTS{alertstate="firing", severity="critical"}[1h]))
+        eval_time: 10m
+        exp_samples:
+          - {"labels": "{alertname=\"HoldfastNoRegionCanWrite\", job=\"holdfast-leases\"}", "value": 1}
+          - {"labels": "{alertname=\"HoldfastAppendsRejected\", job=\"holdfast-leases\"}", "value": 1}
+          - {"labels": "{alertname=\"HoldfastAppendsRejected\", job=\"holdfast-plain\"}", "value": 1}
+  - name: without leaseMs, the keeper of a new primary asks soon, never asks, or is no longer needed
+    interval: 15s
+    input_series:
+      - {series: 'holdfast_epoch{job="holdfast-soon",instance="n"}', values: '1x3 2x36'}
+      - {series: 'holdfast_lease_granted{job="holdfast-soon",instance="n"}', values: '1x2 0 stale _ 1x34'}
+      - {series: 'holdfast_epoch{job="holdfast-never",instance="n"}', values: '1x3 2x36'}
+      - {series: 'holdfast_lease_granted{job="holdfast-never",instance="n"}', values: '1x2 0 stale'}
+      - {series: 'holdfast_accepted_writes_total{job="holdfast-never",instance="n",region="ap"}', values: '0+5x2 10x37'}
+      - {series: 'holdfast_epoch{job="holdfast-removed",instance="n"}', values: '1x3 2x36'}
+      - {series: 'holdfast_lease_granted{job="holdfast-removed",instance="n"}', values: '1x2 0 stale'}
+      - {series: 'holdfast_accepted_writes_total{job="holdfast-removed",instance="n",region="ap"}', values: '0+5x40'}
+      - {series: 'holdfast_epoch{job="holdfast-plain",instance="n"}', values: '1x3 2x36'}
+    promql_expr_test:
+      - expr: max by (alertname, job) (max_over_time(ALERTS{alertstate="firing", severity="critical"}[1h]))
+        eval_time: 10m
+        exp_samples:
+          - {"labels": "{alertname=\"HoldfastNoRegionCanWrite\", job=\"holdfast-never\"}", "value": 1}
