@@ -8,17 +8,19 @@ import (
 	"io"
 	"net/http"
 	"strconv"
+	"time"
 
 	"example.com/raftkv/holdfast"
 )
 
-// leaseMs is the controller's first lease duration. Without leases, a failover would not wait for the old primary. It
-// is short for the demonstrations; the request "set-lease" makes it outlast an election in the controller.
-const leaseMs = 3000
+// defaultLease is the duration of a lease in a new deployment. Writes begin only in the first half of a lease, so that
+// half must outlast an election in the controller.
+const defaultLease = 12 * time.Second
 
 // controlling gives the plug a queue for every region, because any of them can become a secondary.
 func (l *Layout) controlling() *Replication {
 	r := &Replication{Local: l.controls[0].region, Sinks: map[string]holdfast.Endpoint{}, IsController: true}
+	r.Lease = l.lease
 	for i, controlled := range l.controls {
 		r.Sinks[controlled.region] = holdfast.Endpoint{URL: controlled.url.String()}
 		if i > 0 {

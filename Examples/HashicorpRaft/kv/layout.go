@@ -5,6 +5,7 @@ import (
 	"flag"
 	"net/url"
 	"strings"
+	"time"
 
 	"example.com/raftkv/holdfast"
 )
@@ -18,6 +19,8 @@ type Replication struct {
 	Controller *holdfast.Controller
 	// IsController is set for the cluster that chooses the primary of the others. It stores no keys.
 	IsController bool
+	// Lease is the duration of the leases in the deployment that the controller creates.
+	Lease time.Duration
 }
 
 // A Layout is a cluster's place among the regions, as the command line gives it.
@@ -25,6 +28,7 @@ type Layout struct {
 	cluster, region   string
 	controller        holdfast.Endpoint
 	remotes, controls []remote
+	lease             time.Duration
 }
 
 type remote struct {
@@ -40,6 +44,8 @@ func (l *Layout) RegisterFlags(flags *flag.FlagSet) {
 	registerControllerFlags(flags, &l.controller)
 	flags.Func("controls", "be the controller of `REGION=URL`; repeat it for each region, the first primary first",
 		appendRemote(&l.controls))
+	flags.DurationVar(&l.lease, "lease", defaultLease,
+		"with -controls, the `duration` of a new deployment's leases; the request set-lease changes it later")
 }
 
 func appendRemote(list *[]remote) func(string) error {
@@ -63,6 +69,8 @@ func (l *Layout) Configure(config *Config) error {
 		return errors.New("name the Raft cluster with -cluster")
 	case !hasController && l.controller != (holdfast.Endpoint{}):
 		return errors.New("the controller's headers and certificates need -controller")
+	case len(l.controls) == 0 && l.lease != defaultLease:
+		return errors.New("-lease needs -controls, because the controller chooses the duration")
 	case hasController && len(l.remotes)+len(l.controls) > 0, len(l.remotes) > 0 && len(l.controls) > 0:
 		return errors.New("use only one of -remote, -controller and -controls")
 	case len(l.remotes) > 0:

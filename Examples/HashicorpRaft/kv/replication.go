@@ -36,7 +36,7 @@ func (s *Store) StartReplication(ctx context.Context) error {
 	r := s.config.Replication
 	deployment := holdfast.Fields{"local": r.Local, "regions": append([]string{r.Local}, r.Remote...)}
 	if r.IsController {
-		deployment["leaseMs"] = leaseMs
+		deployment["leaseMs"] = r.Lease.Milliseconds()
 	}
 	if err := s.fsm.plug.Call("create", deployment, nil); err != nil || r.IsController {
 		return err

@@ -7,6 +7,9 @@ import (
 	"strings"
 )
 
+// leaseMs is shorter than the example's default, because each change of primary waits for 1.25 leases.
+const leaseMs = 3000
+
 func (d *Deployment) startController(options Options) {
 	sinks := func(flag string) (flags []string) {
 		for _, r := range d.Regions {
@@ -18,7 +21,7 @@ func (d *Deployment) startController(options Options) {
 	switch d.kind {
 	case RaftController:
 		d.controller = d.newCluster(ControllerName, options)
-		d.controller.layout = sinks("-controls")
+		d.controller.layout = append(sinks("-controls"), "-lease", fmt.Sprint(leaseMs, "ms"))
 		d.controller.Form()
 		d.controller.OnLeader("POST", "/replication", "", nil)
 		for _, r := range d.Regions {
@@ -28,7 +31,7 @@ func (d *Deployment) startController(options Options) {
 		d.node = d.newProcess("node")
 		args := append(sinks("--region"), "--listen", d.node.Address, d.node.dataPath())
 		d.node.start("holdfast-node", "/live", args...)
-		const deployment = `{"local":"us","regions":["us","eu","ap"],"leaseMs":3000}`
+		deployment := fmt.Sprintf(`{"local":"us","regions":["us","eu","ap"],"leaseMs":%d}`, leaseMs)
 		d.Await("a configured node", func() error { return d.node.Do("POST", "/configure", deployment, nil) })
 		backends = append(backends, backend{process: d.node})
 	}
