@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"strconv"
 	"time"
 
@@ -66,6 +67,10 @@ func (s *Store) serveLease(w http.ResponseWriter, r *http.Request) error {
 		}
 		fields[name] = number
 	}
+	if err := forwardFlag(query, "waitsForBacklog", fields); err != nil {
+		return err
+	}
+	// The response is passed on unchanged, so that the keeper gets every field, such as "backlog".
 	var grant json.RawMessage
 	if err := s.fsm.plug.Call("lease", fields, &grant); err != nil {
 		return err
@@ -92,10 +97,26 @@ func (s *Store) serveAppend(w http.ResponseWriter, r *http.Request) error {
 	if query.Has("region") {
 		fields["regions"] = query["region"]
 	}
+	if err := forwardFlag(query, "commutes", fields); err != nil {
+		return err
+	}
 	header, err := json.Marshal(fields)
 	if err != nil {
 		return err
 	}
 	_, err = s.fsm.plug.CallRaw(fmt.Sprintf("append %s\n%s", header, lines))
 	return err
+}
+
+// forwardFlag copies a Boolean parameter into the fields of a request, if the query has it.
+func forwardFlag(query url.Values, name string, fields holdfast.Fields) error {
+	if !query.Has(name) {
+		return nil
+	}
+	value := query.Get(name)
+	if value != "true" && value != "false" {
+		return fmt.Errorf("%w: %s must be true or false", ErrInvalid, name)
+	}
+	fields[name] = value == "true"
+	return nil
 }

@@ -51,3 +51,40 @@ func TestALeaseLastsTwelveSecondsByDefault(t *testing.T) {
 	t.Parallel()
 	requireGrant(t, control(t, ""), "region=us", grant{ValidMs: 12000})
 }
+
+// promoteWithBacklog returns a controller whose primary is "eu", with one write of "us" in its queue.
+func promoteWithBacklog(t *testing.T) *Store {
+	t.Helper()
+	s := control(t, "-lease 200ms")
+	post(t, s, "/append?except=us", unversionedWrite(1), http.StatusOK)
+	post(t, s, "/holdfast", `heartbeat {"region":"eu"}`, http.StatusOK)
+	post(t, s, "/holdfast", `fail {"region":"us","to":"eu","force":true}`, http.StatusOK)
+	return s
+}
+
+func unversionedWrite(sequence int) string {
+	return fmt.Sprintf(`{"origin":"us","incarnation":1,"sequence":%d,"key":"k","value":"v"}`+"\n", sequence)
+}
+
+func TestAKeeperCanWaiveTheWaitForItsBacklog(t *testing.T) {
+	t.Parallel()
+	s := promoteWithBacklog(t)
+	requireGrant(t, s, "region=eu", grant{Backlog: 1})
+	requireGrant(t, s, "region=eu&waitsForBacklog=false", grant{ValidMs: 200, Backlog: 1})
+	post(t, s, "/lead?region=eu&waitsForBacklog=no", "", http.StatusBadRequest)
+}
+
+func TestALateWriteWithoutAVersionIsQueuedOnlyIfItCommutes(t *testing.T) {
+	t.Parallel()
+	s := promoteWithBacklog(t)
+	for i, query := range []string{"except=us", "except=us&commutes=true"} {
+		post(t, s, "/append?"+query, unversionedWrite(2+i), http.StatusOK)
+		h, err := s.health()
+		check(t, err)
+		for _, r := range h.Regions {
+			if want := uint64(1 + i); r.Region == "eu" && r.Entries != want {
+				t.Errorf("%s: the queue of eu has %d writes; want %d", query, r.Entries, want)
+			}
+		}
+	}
+}
