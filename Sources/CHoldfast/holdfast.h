@@ -76,7 +76,10 @@ typedef void holdfast_log_fn(uintptr_t context, int syslog_level, const char *li
 //                "headers" (an object), "headers-file", and the PEM files "authority", "certificate" and "key".
 //   "controller" Makes this plug a region's outbox, which takes leases from a failover controller elsewhere: see
 //                holdfast_begin_write. It is an object with "region", which is this member's region, the controller's
-//                base "url", and optionally the other keys of a sink.
+//                base "url", and optionally the other keys of a sink. Without "sinks", the plug delivers the queue
+//                named "controller" to URL/append?except=REGION, with the same headers and certificates. Give that sink
+//                yourself to add a parameter, such as commutes=true. A sink whose `except` names another region is
+//                refused, because that region would miss this one's writes.
 //   "heartbeat"  The region that this member serves, by default that in "controller". While the member runs, it sends
 //                that region's heartbeats to its own cluster.
 //   "logLevel"   "trace", "debug", "info" (the default), "notice", "warning", "error" or "critical".

@@ -7,13 +7,12 @@ import (
 	"errors"
 	"flag"
 	"net/http"
-	"net/url"
-	"strings"
 
 	"example.com/raftkv/holdfast"
 )
 
-// controllerQueue is the only queue in the plug of a region that has a controller.
+// controllerQueue is the only queue in the plug of a region that has a controller. The plug derives the sink of
+// this name from the controller's URL and credentials.
 const controllerQueue = "controller"
 
 // primaryHeader names the last known primary in the response to a write that was refused for lack of a lease.
@@ -41,16 +40,10 @@ func registerControllerFlags(flags *flag.FlagSet, controller *holdfast.Endpoint)
 // controlled makes the plug an outbox. The controller keeps the queues of the other regions, so that it knows which
 // writes each of them lacks when it chooses a primary.
 func (l *Layout) controlled() *Replication {
-	base := l.controller
-	base.URL = strings.TrimSuffix(base.URL, "/")
-	// The URL names no receiver, so it stays valid when a region is added or removed.
-	sink := base
-	sink.URL += "/append?except=" + url.QueryEscape(l.region)
 	return &Replication{
 		Local:      l.region,
 		Remote:     []string{controllerQueue},
-		Sinks:      map[string]holdfast.Endpoint{controllerQueue: sink},
-		Controller: &holdfast.Controller{Endpoint: base, Region: l.region},
+		Controller: &holdfast.Controller{Endpoint: l.controller, Region: l.region},
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 type Replication struct {
 	Local  string                       // this cluster's region, or on the controller the first primary
 	Remote []string                     // the other regions that have a queue
-	Sinks  map[string]holdfast.Endpoint // where each queue is delivered
+	Sinks  map[string]holdfast.Endpoint // where each queue is delivered; an outbox needs none
 	// Controller grants this region's leases. Without one, the region always accepts writes.
 	Controller *holdfast.Controller
 	// IsController is set for the cluster that chooses the primary of the others. It stores no keys.
