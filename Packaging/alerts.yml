@@ -157,20 +157,13 @@ groups:
           summary: "No region of {{ $labels.job }} could take over from the primary."
           page: Runbook.md#no-region-can-take-over
 
-      - record: job:holdfast_leased_epoch:max
-        expr: max by (job) (holdfast_epoch and on (job, instance) holdfast_lease_granted)
-
       # The second part covers a controller that is down, or that has lost its store and reports the epoch 0.
-      # The third covers a new primary whose keeper has not asked yet: without leaseMs, holdfast_lease_granted is absent
-      # until an epoch's first grant. If writes arrive all the same, the deployment no longer uses keepers.
       # `for` must be longer than an ordinary failover, which takes suspectAfter plus 1.25 leases.
       - alert: HoldfastNoRegionCanWrite
         expr: |
           max by (job) (holdfast_lease_granted) == 0
           or max by (job) (last_over_time(holdfast_lease_granted[1d]))
             unless on (job) (holdfast_lease_granted or holdfast_epoch > 0)
-          or max by (job) (holdfast_epoch) > on (job) last_over_time(job:holdfast_leased_epoch:max[1d])
-            unless on (job) (holdfast_lease_granted or rate(holdfast_accepted_writes_total[2m]) > 0)
         for: 1m
         labels: {severity: critical}
         annotations:

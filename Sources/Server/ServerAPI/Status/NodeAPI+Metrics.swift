@@ -110,7 +110,8 @@ extension NodeAPI {
             "The number of regions that an automatic failover could promote now.",
             UInt64(successors.count)
         )
-        guard machine.leases.needsClosing else { return }
+        // Without a configured duration, a keeper that was removed looks like one that is cut off.
+        guard machine.configuration.leaseMilliseconds != nil else { return }
         exposition.add(
             "holdfast_lease_granted",
             "1 while the primary can write under a lease that this process has granted.",
