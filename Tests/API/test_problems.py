@@ -18,6 +18,7 @@ from test_restore import RestoringTest
 OWN_WORDS = {
     "awaitsPrimary": "newest data",
     "awaitsReadmission": "readmitted",
+    "backlog": "gets no lease",
     "database": "database",
     "deadLetters": "dead letter",
     "nearLimit": "of at most",
@@ -119,6 +120,14 @@ class ProblemTest(RestoringTest):
         self.assertEqual(probe(node.port, "/ready?for=append"), 503)
         filler.unlink()
         self.assertEqual(probe(node.port, "/ready?for=append"), 200)
+
+    def test_a_new_primary_that_waits_for_its_backlog(self) -> None:
+        node = self.local()
+        node.post("/configure", {"local": "us", "regions": ["us", "eu"]})
+        node.post("/append?region=eu", writes([1]))
+        node.post("/fail?region=us")
+        self.assertEqual(node.post("/lead?region=eu").json["validMs"], 0)
+        self.reported(node, "backlog", 1)
 
     def test_restored_deployments(self) -> None:
         self.unpack("wal")

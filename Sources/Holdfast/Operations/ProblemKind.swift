@@ -7,7 +7,7 @@ package enum ProblemKind: String, CaseIterable, Sendable {
     case logUnreachable, logRejectsWrites, etcdMember, etcdQuota
     case noLeader, replicaSilent, replicaUnreachable, needsSnapshot, clock, urlsDiffer
     // The deployment.
-    case noDeployment, declaration, awaitsPrimary, totalLimit
+    case noDeployment, declaration, awaitsPrimary, backlog, totalLimit
     // The node.
     case starting, storeUnusable, diskFull, diskLow, diskStalled, exposed, credentials, configuration, certificate
     // A region.

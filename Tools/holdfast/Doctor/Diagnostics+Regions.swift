@@ -90,9 +90,8 @@ extension Diagnostics {
         addFinding(
             .warn,
             check: "primary",
-            message: "The primary gets no lease until it has received \(counted(backlog, "write")) from before its "
-                + "promotion, which would overwrite newer ones.",
-            action: "Deliver its queue. If that is impossible, set those writes aside with 'holdfast park'."
+            message: FailoverMachine.backlogText(backlog),
+            action: FailoverMachine.backlogAdvice
         )
     }
 

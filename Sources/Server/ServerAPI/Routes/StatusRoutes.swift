@@ -116,6 +116,7 @@ extension Route {
         ],
         "leader?": .text, "epoch?": .count,
         "actingPrimary?": .region, "configuration?": .configuration, "awaitsPrimary?": .flag,
+        "backlog?": .count,
         "skippedSuccessors?": .list(.region),
         "replicas": .list([
             "member": .text, "address?": .text, "syncedIndex": .count, "lag": .count, "silentMs": .integer,

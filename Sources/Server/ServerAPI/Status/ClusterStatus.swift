@@ -133,6 +133,8 @@ package struct ClusterStatus: Decodable {
     var actingPrimary: String?
     /// Whether the deployment was restored from before a change of primary, and grants no lease yet.
     var awaitsPrimary: Bool?
+    /// How many writes from before its promotion keep the primary from getting a lease.
+    var backlog: UInt64?
     /// The regions that could replace the suspect primary if they had not stopped requesting leases.
     var skippedSuccessors: [String]?
     var configuration: Configuration?

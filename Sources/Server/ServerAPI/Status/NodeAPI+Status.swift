@@ -40,16 +40,18 @@ extension NodeAPI {
         let replicas = progress?.members.map { $0.json(contacts.all[$0.report.member], receivers: receivers) }
         let machine = view.machine
         var skipped: [RegionID] = []
+        var backlog: UInt64?
         if let target = backend.target, let machine = target.machine {
             let ages = target.leaseRequestAges
             skipped = await target.store.skippedSuccessors(machine, leaseRequestAges: ages, now: target.now)
+            backlog = try? await target.store.backlogBeforeLease(machine)
         }
         let members: JSONFields = [
             "member": backend.name, "appliedIndex": view.index, "lastIndex": lastIndex.json, "log": log,
             "leader": leader.json,
             "epoch": (machine?.epoch).json, "actingPrimary": (machine?.actingPrimary).json,
             "configuration": (machine?.configuration.json).json, "replicas": replicas ?? [],
-            "regions": regions, "awaitsPrimary": machine?.leases.awaitsPrimary,
+            "regions": regions, "awaitsPrimary": machine?.leases.awaitsPrimary, "backlog": backlog,
             "skippedSuccessors": skipped.isEmpty ? nil : skipped,
             "mode": replicated == nil ? "local" : "replicated", "version": server.version,
             "needsCredentials": server.needsCredentials, "exposure": server.exposure,

@@ -45,6 +45,9 @@ extension ClusterStatus {
             let command = "curl -d '' \(shellQuoted(address + "/clear-resync?region=REGION"))"
             problems.append(Problem(.awaitsPrimary, text: FailoverMachine.namingAdvice, advice: command))
         }
+        if let backlog {
+            problems.append(Problem(.backlog, text: FailoverMachine.backlogText(backlog), advice: FailoverMachine.backlogAdvice))
+        }
         if let use = totalLimitUse, use >= ProblemKind.limitUseMax {
             let text = "A queue is at \(Int(min(use, 10) * 100)) % of what the total limit leaves it."
             problems.append(
