@@ -102,7 +102,10 @@ extension Diagnostics {
             "\(counted(late.count, "write")) from this region's outbox arrived while another region was the "
                 + "primary, the last at \(timeText(late.last)). Late writes that can be ordered were delivered, and "
                 + "any others became this region's dead letters.",
-            "Compare the regions' data, unless all your writes can be applied in any order."
+            queue.dead > 0
+                ? "Repeat the dead letters that you still want through the primary, drop them all, and then replace this "
+                    + "region's data with a copy."
+                : "Compare the regions' data, unless all your writes can be applied in any order."
         )
     }
 

@@ -23,8 +23,13 @@ extension Region {
         @OptionGroup var epoch: EpochOption
 
         func run() async throws {
-            try await target.change { store, _ in
-                try await store.configure(["add": [target.region], "epoch": epoch.ifEpoch])
+            try await target.change { store, more in
+                let events = try await store.configure(["add": [target.region], "epoch": epoch.ifEpoch])
+                if (try? await store.state().queues.first { $0.region == target.region })?.needsResync == true {
+                    let text = "it lacks the earlier writes; copy the data to it, and then run 'region clear-resync'"
+                    more = [Field("needsResync", true, as: "needs a resync", text)]
+                }
+                return events
             }
         }
     }
