@@ -5,7 +5,7 @@ internal import ReplayStore
 
 extension ReplayLoop {
     /// Moves entries from the head of the queue to the dead letters; returns the number moved, which omits any that had
-    /// already left the queue.
+    /// already left the queue, and rejected ones that were queued for the primary before its promotion.
     @discardableResult
     func park(
         _ entries: QueueEntries,

@@ -44,9 +44,9 @@ extension ReplayLoop {
             startBackoff(atMost: snapshot.settings.backoffMaxMilliseconds(after: counted), after: reason)
         }
         guard counted >= most else { return try await recordAttempts(counted, of: batch) }
-        wait.skip()
         switch snapshot.settings.exhaustion {
         case .halt:
+            wait.skip()
             replay.log(.error, "The replay is paused: an entry reached the attempt limit", at: batch.first, reason)
             try await recordAttempts(counted, of: batch)
             let why = "position \(batch.first) was refused \(counted) times: \(reason)"
@@ -56,7 +56,10 @@ extension ReplayLoop {
             // skip the pause.
             let resolvedCount = snapshot.row.counters.retried &+ snapshot.row.counters.dropped
             try await pauseIfAllAreRejected(batch, resolvedCount: resolvedCount, reason: reason)
-            try await park(batch.entries, queue: batch.queue, cause: .attempts, attempts: counted, reason: reason)
+            // An entry of the primary's backlog stays queued, and is sent again after the backoff.
+            let count =
+                try await park(batch.entries, queue: batch.queue, cause: .attempts, attempts: counted, reason: reason)
+            if count > 0 { wait.skip() }
         }
     }
 
