@@ -34,7 +34,6 @@ final class QueueWorkload: Workload, @unchecked Sendable {
             let keeper = LeadKeeper(
                 region: service.id,
                 logger: report.logger(for: client.endpoint),
-                waitsForBacklog: true,
                 ask: { request in try await client.call { try await $0.deployment.lease(request) } },
                 isDrained: { !service.isAppending }
             )

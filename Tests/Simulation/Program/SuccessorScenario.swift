@@ -51,7 +51,7 @@ final class SuccessorScenario: @unchecked Sendable {
         guard let health = try await target?.health() else { report.fail("There is no leader.") }
         if cutOff.count == Self.regions.count {
             if health.epoch != before.epoch { report.fail("A region was promoted that requests no lease.") }
-            if !health.description.contains("no lease requests") {
+            if !health.description.contains("no heartbeats or lease requests") {
                 report.fail("The health hides the cause: \(health)")
             }
             report.count(.noSuccessor)
