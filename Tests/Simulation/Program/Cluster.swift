@@ -182,9 +182,30 @@ final class Cluster: @unchecked Sendable {
     private func deliver(_ controller: Controller, from endpoint: Endpoint) async throws {
         let target = controller.target
         while target.machine == nil { try await Task.sleep(for: .milliseconds(100)) }
-        let receivers = regions.map { ($0.id, Receiver(region: $0, sender: endpoint) as any ReplayTarget) }
-        async let _: Void = { while await pause(1000) { await target.readmitRecoveredRegions() } }()
-        try await ReplayService(target, targets: otherTargets.merging(receivers) { $1 }, graceMilliseconds: 5000).run()
+        // A service has a fixed set of targets, so an added region needs a new one.
+        while !Task.isCancelled {
+            let known = knownRegions(of: target)
+            let receivers = known.map { ($0.id, Receiver(region: $0, sender: endpoint) as any ReplayTarget) }
+            let service = ReplayService(
+                target,
+                targets: otherTargets.merging(receivers) { $1 },
+                graceMilliseconds: 5000
+            )
+            try await withThrowingTaskGroup { group in
+                group.addTask { try await service.run() }
+                group.addTask { [self] in
+                    while await pause(1000), knownRegions(of: target).count == known.count {
+                        await target.readmitRecoveredRegions()
+                    }
+                }
+                try await group.next()
+                group.cancelAll()
+            }
+        }
+    }
+
+    private func knownRegions(of target: any ControlTarget) -> [any Region] {
+        regions.filter { target.machine?.configuration.regions.contains($0.id) == true }
     }
 }
 
