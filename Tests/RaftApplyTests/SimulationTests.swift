@@ -87,6 +87,14 @@ import Testing
         try await simulate("--scenario successor --members 3 --rounds \(setup == "local" ? 8 : 2) --setup \(setup)")
     }
 
+    @Test(
+        "with the default settings, only a complete region writes, after its predecessor and its backlog",
+        arguments: Rounds.allInCI(["local", "log", "plug"])
+    )
+    func lead(setup: String) async throws {
+        try await simulate("--scenario lead --members 3 --rounds \(setup == "local" ? 16 : 3) --setup \(setup)")
+    }
+
     @Test("a region that was cut off gets its writes later") func cutOff() async throws {
         try await simulate(on: "log --fault cutRegion --victim follower", rounds: 2)
     }
