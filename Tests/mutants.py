@@ -699,6 +699,20 @@ MUTANTS = [
         "SimulationTests/failover",
     ),
     (
+        "simulation: an added region is not marked",
+        "Sources/Holdfast/Commands/FailoverCommand+Execute.swift",
+        "marksLateRegions: version",
+        "marksLateRegions: !ON && version",
+        "SimulationTests/lead",
+    ),
+    (
+        "simulation: a primary gets a lease before its backlog",
+        "Sources/Holdfast/Leadership/StoreView+Plan.swift",
+        "guard machine.epoch > 1,",
+        "guard !ON, machine.epoch > 1,",
+        "SimulationTests/lead",
+    ),
+    (
         "simulation: a send that has timed out counts as delivered",
         "Sources/Holdfast/Replay/ReplaySend.swift",
         "if isLate, error != nil {",
