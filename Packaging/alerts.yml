@@ -201,7 +201,7 @@ groups:
           page: Runbook.md#the-disk-hangs-or-is-slow
 
       - alert: HoldfastNeedsOperator
-        expr: max by (job, kind) (holdfast_problems{kind=~"starting|noDeployment|awaitsPrimary|needsSnapshot|replicaUnreachable|urlsDiffer|noAddress|database|exposed"}) > 0
+        expr: max by (job, kind) (holdfast_problems{kind=~"starting|noDeployment|awaitsPrimary|backlog|needsSnapshot|replicaUnreachable|urlsDiffer|noAddress|database|exposed"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
