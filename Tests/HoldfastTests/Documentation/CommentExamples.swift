@@ -18,12 +18,12 @@ enum CommentExamples {
     static func lead(_ controller: RegionFailoverController, commit: (String, String) async throws -> Void) async throws
     {
         // begin example
-        let lead = LeadKeeper(controller, region: "us", waitsForBacklog: true)
+        let lead = LeadKeeper(controller, region: "us")
         let renewing = Task { try await lead.run() }  // Start this once in each process.
 
-        try await lead.write(waitMilliseconds: 5000) { epoch in
+        try await lead.write(waitMilliseconds: 5000) { _ in
             try await commit("user:7", "blue")  // Change your own database.
-            try await controller.append(key: "user:7", value: "blue", to: "eu", ifEpoch: epoch)
+            try await controller.append(key: "user:7", value: "blue", to: "eu")
         }
         // end example
         renewing.cancel()

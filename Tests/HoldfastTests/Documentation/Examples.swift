@@ -66,18 +66,17 @@ func gettingStarted2(_ directory: String) async throws {
 }
 
 func leases1(_ directory: String) async throws {
-    var configuration = FailoverConfiguration(local: "us", regions: ["us", "eu"])
-    configuration.leaseMilliseconds = 1000
+    let configuration = FailoverConfiguration(local: "us", regions: ["us", "eu"])
     let controller = try await RegionFailoverController.openOrCreate(
         at: directory + "/store",
         configuration: configuration
     )
-    let lead = LeadKeeper(controller, region: "us", waitsForBacklog: true)
+    let lead = LeadKeeper(controller, region: "us")
     let renewing = Task { try await lead.run() }  // Or add it to your ServiceGroup.
 
     try await lead.write(waitMilliseconds: .max) { epoch in
         // Commit to your own database here.
-        try await controller.append(key: "user:7", value: "blue", to: "eu", ifEpoch: epoch)
+        try await controller.append(key: "user:7", value: "blue", to: "eu")
         print(epoch)  // 1
     }
     renewing.cancel()
