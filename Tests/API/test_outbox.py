@@ -52,7 +52,7 @@ class OutboxTest(ProgramTest):
             return response.read().decode() if response.status == 200 else None
         return None
 
-    def start_outbox(self, region: str) -> Outbox:
+    def launch_outbox(self, region: str, sender: str | None = None) -> Outbox:
         prefix, program = self.directory / "library", self.directory / "outbox"
         if not program.exists():
             subprocess.run([ROOT / "Tools/build-library", "--from", PROGRAMS, prefix], check=True, capture_output=True)
@@ -64,9 +64,10 @@ class OutboxTest(ProgramTest):
             "path": region,
             "cluster": region,
             "name": "n1",
-            "sinks": {"controller": {"url": f"{url}/append?except={region}"} | access},
             "controller": {"url": url + "/", "region": region} | access,
         }
+        if sender:
+            options["sinks"] = {"controller": {"url": f"{url}/append?except={sender}"} | access}
         log = self.directory / f"{region}.log"
         process = subprocess.Popen(
             [program, json.dumps(options)],
@@ -79,7 +80,10 @@ class OutboxTest(ProgramTest):
         )
         self.enterContext(process)
         self.addCleanup(process.kill)
-        outbox = Outbox(process, log)
+        return Outbox(process, log)
+
+    def start_outbox(self, region: str, sender: str | None = None) -> Outbox:
+        outbox = self.launch_outbox(region, sender)
         outbox.call("create " + json.dumps({"local": region, "regions": [region, "controller"]}))
         return outbox
 
@@ -108,7 +112,7 @@ class OutboxTest(ProgramTest):
     def test_a_switchover_waits_for_the_write_in_progress_and_for_the_outbox(self) -> None:
         self.start_node()
         self.set_token(TOKEN)
-        us, eu = self.start_outbox("us"), self.start_outbox("eu")
+        us, eu = self.start_outbox("us", "us"), self.start_outbox("eu")
         until(lambda: us.call("begin").get("epoch") == 1)
         until(lambda: eu.call("begin").get("region") == "us")
         self.assertEqual(eu.call("begin")["code"], "notLeader")
@@ -124,6 +128,22 @@ class OutboxTest(ProgramTest):
         until(lambda: eu.call("begin").get("epoch") == 2)
         eu.call("commit")
         until(lambda: self.queued() == {"us": 1, "eu": 0, "ap": 1})
+
+    def test_a_sink_that_names_another_sender_is_refused(self) -> None:
+        self.start_node()
+        self.set_token(TOKEN)
+        outbox = self.launch_outbox("us", "eu")
+        self.assertNotEqual(outbox._process.wait(), 0)
+        self.assertIn("except=us", outbox._log.read_text())
+
+    def test_a_late_write_is_delivered_only_if_it_can_be_ordered(self) -> None:
+        node = self.local()
+        node.post("/configure", DEPLOYMENT)
+        node.post("/fail?region=us&to=eu")
+        for query, clock, accepted in [("", "", 0), ("", "7", 1), ("&commutes=true", "", 1)]:
+            receipts = node.post(f"/append?except=us{query}", {"key": "k", "value": "v", "clock": clock}).json
+            self.assertEqual([receipt["accepted"] for receipt in receipts], [accepted] * 2)
+        self.assertEqual([node.queue("us")[name] for name in ("dead", "needsResync")], [1, True])
 
     def test_an_append_goes_to_the_current_regions_except_its_sender(self) -> None:
         node = self.local()

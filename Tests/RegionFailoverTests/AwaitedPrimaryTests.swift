@@ -9,7 +9,11 @@ import Testing
     }
 
     private func holders(_ machine: FailoverMachine) -> [RegionID] {
-        machine.configuration.regions.filter { machine.lease(for: $0) != nil }
+        machine.configuration.regions.filter { region in
+            var asked = machine
+            asked.recordKeeper(in: region)
+            return asked.lease(for: region) != nil
+        }
     }
 
     @Test("no failover chooses a region, but an operator can force one") func failover() throws {

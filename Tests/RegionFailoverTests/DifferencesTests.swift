@@ -76,7 +76,7 @@ import Testing
         #expect(machine.tick(now: at(99)) == [])
     }
 
-    @Test("D7: tiers decide who is promoted, then health, then completeness, then the declared order")
+    @Test("D7, D17: among the complete regions, tiers decide who is promoted, then health, then the declared order")
     func d7() throws {
         func choice(_ tiers: [[RegionID]], _ change: (FailoverMachine) throws -> FailoverMachine) throws -> RegionID? {
             let configuration = FailoverConfiguration(local: "us", regions: ["us", "a", "b", "c"], tiers: tiers)
@@ -86,10 +86,10 @@ import Testing
         }
         #expect(try choice([]) { $0 } == "b")
         #expect(try choice([["c", "b"]]) { $0 } == "c")
-        #expect(try choice([["a"], ["c"]]) { $0 } == "a")
+        #expect(try choice([["a"], ["c"]]) { $0 } == "c")
         #expect(try choice([["c"], ["b"]]) { try $0.with("c", .secondary, .recovering) } == "c")
         #expect(try choice([["c", "b"]]) { try $0.with("c", .secondary, .recovering) } == "b")
-        #expect(try choice([["c", "a"]]) { try $0.with("c", .secondary, .recovering) } == "a")
+        #expect(try choice([["c", "a"]]) { try $0.with("c", .secondary, .recovering) } == "c")
         #expect(try choice([["c"], ["b"]]) { try $0.with("c", .secondary, .suspect) } == "b")
         #expect(try choice([["c"], ["b"]]) { try $0.with("c", .secondary, .failed) } == "b")
         #expect(try choice([["c"], ["b"]]) { try $0.with("c", .demotedPrimary, .recovering) } == "b")

@@ -32,10 +32,15 @@ import Testing
         _ = try machine.configure(new, pending: [:], now: Self.now)
     }
 
-    @Test("the answers from before leases were turned on, and from after they were turned off, are waited for")
+    @Test("leases from before a duration was configured, and from after it was removed, are waited for")
     func turned() throws {
         var machine = try machine(lease: nil)
-        #expect(machine.lease(for: "a") == 1000 && machine.lease(for: "b") == nil && !machine.leases.needsClosing)
+        #expect(machine.lease(for: "a") == nil && !machine.leases.needsClosing)
+        for region in ["b", "a"] as [RegionID] {
+            machine.recordKeeper(in: region)
+            #expect(machine.leases.needsClosing == (region == "a"))
+        }
+        #expect(machine.lease(for: "a") == 1000 && machine.lease(for: "b") == nil)
         try configure(&machine) { $0.leaseMilliseconds = 100 }
         #expect(machine.leases.waitMilliseconds == 1250)
         machine = try self.machine(lease: 100)

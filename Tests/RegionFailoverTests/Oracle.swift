@@ -204,13 +204,20 @@ extension Oracle {
         let queue = queues[place]
         let isBehind = queue.entries > 0 && queue.oldestMilliseconds > configuration.suspectAfterMilliseconds
         return merit.map {
-            $0 + (site.state == .recovering ? 100_000 : 0) + (queue.needsResync ? 10_000 : 0) + (isBehind ? 1000 : 0)
+            $0 + (site.state == .recovering ? 100_000 : 0) + (isBehind ? 1000 : 0)
         }
+    }
+
+    /// The refusal to promote a region that lacks writes; nil if it is complete.
+    private func lack(_ place: Int) -> Outcome? {
+        if queues[place].needsResync { return refuse(.needsResync, place) }
+        return queues[place].dead > 0 ? refuse(.illegalTransition, place) : nil
     }
 
     /// Every region that can be promoted, the best one first.
     var choice: [RegionID] {
-        (0..<sites.count).compactMap { place in merit(place).map { (place, $0) } }.sorted { $0.1 < $1.1 }
+        (0..<sites.count).filter { lack($0) == nil }.compactMap { place in merit(place).map { (place, $0) } }
+            .sorted { $0.1 < $1.1 }
             .map { Self.names[$0.0] }
     }
 
@@ -221,6 +228,7 @@ extension Oracle {
         if let target {
             guard sites[target].isMember else { return refuse(.unknownRegion, target) }
             let isForced = force && sites[target].role == .secondary
+            if !force, sites[target].role == .secondary, let refusal = lack(target) { return refusal }
             guard merit(target) != nil || isForced else { return forbid("demoteAndPromote", target) }
         }
         guard let best = target ?? choice.first.map(Self.place) else { return refuse(.noSecondaryAvailable, place) }
@@ -243,8 +251,8 @@ extension Oracle {
             return forbid("switchover", place)
         }
         guard sites[old].lives else { return forbid("switchover", old) }
+        if let refusal = lack(place) { return refusal }
         guard queues[place].entries == 0 else { return refuse(.replayPending, place, count: queues[place].entries) }
-        guard !queues[place].needsResync else { return refuse(.needsResync, place) }
         guard epoch < UInt64.max else { return .refused(Refusal(code: .invariantViolated)) }
         epoch += 1
         sites[old].role = .secondary

@@ -45,7 +45,7 @@ ROWS = (
     ("controller", rb"mtime", "i64 0-1 i64"),
     ("controller", rb"mconfiguration", "name names tiers i64 u32 0-1 i64 0-1"),
     ("controller", rb"mlimits", "0-3 u64 u64"),
-    ("controller", rb"mleases", "i64 i64 u64 0-1 rest"),
+    ("controller", rb"mleases", "i64 i64 u64 0-31 rest"),
     ("controller", rb"mwal", "hash u64 u64 u64 0-1 rest"),
     ("controller", rb"r" + NAME, "0-3 0-3 i64"),
     ("controller", rb"p" + NAME, "0-7 u32 u32 u32 u64 u32 u32 u32 u32 0-2"),
@@ -236,7 +236,7 @@ def check_superblock(store):
     require(b"format" in pairs, incomplete if b"incomplete" in pairs else "the superblock has no row 'format'")
     row = store.row("superblock", b"format", pairs[b"format"])
     version, incompatible = row.u32(), row.u64()  # Other versions may have other fields after these
-    require(version == 1 and not incompatible & ~0xef, f"it has version {version} and features {incompatible:#x}, known are 1 and 0xef")
+    require(version == 1 and not incompatible & ~0x1ef, f"it has version {version} and features {incompatible:#x}, known are 1 and 0x1ef")
     require(b"incomplete" not in pairs, incomplete)
     rows = dict(store.rows("superblock"))
     require(rows.keys() >= {b"format", b"store", b"mode", b"queues"}, "rows of the superblock are missing")

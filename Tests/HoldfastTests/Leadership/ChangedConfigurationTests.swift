@@ -23,49 +23,63 @@ import Testing
         )
     }
 
-    @Test("openOrCreate logs how a store's settings differ from the program's, and keeps them") func logged()
+    private static func open(
+        _ directory: TemporaryDirectory,
+        _ configuration: FailoverConfiguration,
+        limits: QueueLimits = .unlimited,
+        log: LogLines = LogLines()
+    ) async throws -> RegionFailoverController {
+        let path = directory.appending("store")
+        return try await .openOrCreate(at: path, configuration: configuration, limits: limits, options: log.options)
+    }
+
+    @Test("a store follows what the program has changed, and keeps what an operator has changed") func merged()
         async throws
     {
         let directory = try TemporaryDirectory()
-        let log = LogLines()
-        func open(_ configuration: FailoverConfiguration, _ limits: QueueLimits = .unlimited) async throws -> [String] {
-            let controller = try await RegionFailoverController.openOrCreate(
-                at: directory.appending("store"),
-                configuration: configuration,
-                limits: limits,
-                options: log.options
-            )
-            try await controller.pauseDetectorByDefault()
-            #expect(controller.configuration.regions == Self.before.regions)
-            await controller.close()
-            return log.all.compactMap { $0.metadata["holdfast.differences"] }
-        }
-        #expect(try await open(Self.before) == [])
-        #expect(try await open(Self.before) == [])
+        var controller = try await Self.open(directory, Self.before)
+        var operated = Self.before
+        operated.regions.append("sa")
+        operated.suspectAfterMilliseconds = 5000
+        try await controller.configure(operated)
+        try await controller.setLimits(QueueLimits(entriesMax: 9), for: "eu")
+        try await controller.append(key: "k", value: "v", to: "eu")
+        await controller.close()
+
         var changed = Self.after
-        changed.suspectAfterMilliseconds = 5000
-        let told = try await open(changed, QueueLimits(entriesMax: 5))
-        #expect(
-            told == ["regions us,eu, not us,eu,ap; suspectAfterMilliseconds 15000, not 5000", "limits of eu, us"]
-        )
-        #expect(log.all.contains { $0.level == .warning && $0.message.contains("openOrCreate(at:applying:)") })
+        changed.leaseMilliseconds = 1000
+        changed.tiers = [["us", "ap"]]
+        for _ in 0..<2 {
+            let log = LogLines()
+            controller = try await Self.open(directory, changed, limits: QueueLimits(entriesMax: 5), log: log)
+            var expected = changed
+            expected.regions.append("sa")
+            expected.suspectAfterMilliseconds = 5000
+            #expect(controller.configuration == expected)
+            let queues = try await controller.statistics()
+            #expect(queues.map(\.limits.entriesMax) == [5, 9, 5, 5])
+            #expect(queues.filter(\.needsResync).map(\.region) == ["ap"])
+            let differences = [
+                "regions us,eu,ap,sa, not us,eu,ap; suspectAfterMilliseconds 5000, not 15000", "limits of eu",
+            ]
+            #expect(log.all.compactMap { $0.metadata["holdfast.differences"] } == differences)
+            await controller.close()
+        }
     }
 
-    @Test("the warning about limits lasts until its advice is followed") func limits() async throws {
+    @Test("a store without a record of the program's settings keeps its own, and follows later changes") func unknown()
+        async throws
+    {
         let directory = try TemporaryDirectory()
-        try await Self.open(directory, applying: Self.before).close()
-        let limits = QueueLimits(entriesMax: 5)
-        for expected in [["limits of eu, us"], []] {
-            let log = LogLines()
-            let controller = try await RegionFailoverController.openOrCreate(
-                at: directory.appending("store"),
-                applying: Self.after,
-                limits: limits,
-                options: log.options
-            )
-            let warnings = log.all.filter { $0.message.contains("setLimits") && !$0.message.contains("applying") }
-            #expect(warnings.map { $0.metadata["holdfast.differences"] } == expected)
-            for region in Self.before.regions { try await controller.setLimits(limits, for: region) }
+        let path = directory.appending("store")
+        try await RegionFailoverController.create(at: path, configuration: Self.before, options: Deployment.options)
+            .close()
+        var changed = Self.after
+        for lease in [nil, 2000] as [Int64?] {
+            changed.leaseMilliseconds = lease
+            let controller = try await Self.open(directory, changed)
+            #expect(controller.configuration.regions == Self.before.regions)
+            #expect(controller.configuration.leaseMilliseconds == lease)
             await controller.close()
         }
     }
@@ -79,7 +93,7 @@ import Testing
         for _ in 0..<2 {
             controller = try await Self.open(directory, applying: Self.after, limits: QueueLimits(entriesMax: 1))
             try await controller.pauseDetectorByDefault()
-            #expect(try await controller.statistics().map(\.limits.entriesMax) == [1, nil, nil])
+            #expect(try await controller.statistics().map(\.limits.entriesMax) == [1, 1, 1])
             #expect(try await controller.history().map(\.name) == ["configured", "configured"])
             await controller.close()
         }

@@ -66,7 +66,8 @@ import Testing
         #expect(plan.regions[1].pending.oldestMilliseconds == 1001)
         let promotion = try await controller.demoteAndPromote("us", ifEpoch: plan.epoch)
         #expect(promotion.promoted == "ap" && promotion.pending == plan.regions[0].pending)
-        #expect(try await controller.demoteAndPromote("ap", to: "sa", ifEpoch: 2).promoted == "sa")
+        #expect(await code { try await controller.demoteAndPromote("ap", to: "sa") } == .needsResync)
+        #expect(try await controller.demoteAndPromote("ap", to: "sa", force: true, ifEpoch: 2).promoted == "sa")
         #expect(await code { try await controller.demoteAndPromote("sa", to: "us", force: true) } == .illegalTransition)
         await controller.close()
     }

@@ -8,14 +8,17 @@ import Testing
 @Suite("A change of the acting primary", .throttled) struct LeadChangeTests {
     private let region: RegionID = "eu-west-1"
 
-    @Test("a switchover reports the dead letters of the new acting primary") func deadLetters() async throws {
+    @Test("a forced failover reports the dead letters of the new acting primary") func deadLetters() async throws {
         let log = LogLines()
         let deployment = try await Deployment(options: log.options)
         let controller = deployment.controller
         try await controller.append([write(1)], to: region)
         try await controller.store.appendParked(write(2), to: "ap-northeast-1")
         try await controller.acknowledge(region, through: 1)
-        #expect(try await controller.switchover(to: "ap-northeast-1").pending.dead == 1)
+        #expect(
+            try await controller.demoteAndPromote(controller.actingPrimary, to: "ap-northeast-1", force: true).pending
+                .dead == 1
+        )
         #expect(try await controller.switchover(to: region).pending == .empty)
         let lines = log.all.filter { $0.message.contains(" is now the primary") }
         #expect(lines.map(\.level) == [.warning, .notice])

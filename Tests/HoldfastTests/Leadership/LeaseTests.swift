@@ -255,7 +255,7 @@ import Testing
         await controller.close()
     }
 
-    @Test("the stored bytes change only while leases count, and copies keep the leases") func stored() async throws {
+    @Test("the feature bit is set only while leases count, and copies keep the leases") func stored() async throws {
         let deployment = try await Deployment(["us", "eu"], options: .small)
         let (controller, path) = (deployment.controller, deployment.path)
         func hasLeases(_ path: String) throws -> [Bool] {
@@ -264,8 +264,10 @@ import Testing
                 [view.superblock.hasLeases, try view.machineRows()[MachineRows.leasesKey] != nil]
             }
         }
-        _ = try await ask(deployment, "us")
+        _ = try await ask(deployment, "eu")
         #expect(try hasLeases(path) == [false, false])
+        _ = try await ask(deployment, "us")
+        #expect(try hasLeases(path) == [true, true])
         var configuration = controller.configuration
         configuration.leaseMilliseconds = 50
         try await controller.configure(configuration)
@@ -281,7 +283,7 @@ import Testing
         #expect(try hasLeases(path) == [true, true])
         try await controller.demoteAndPromote("us", primaryIsOff: 1)
         _ = try await failover.value
-        #expect(try hasLeases(path) == [false, false])
+        #expect(try hasLeases(path) == [false, true])
         await controller.close()
     }
 }

@@ -58,6 +58,21 @@ import Testing
         await controller.close()
     }
 
+    @Test("after a gateway error, a 429 is no sign of life until the server has responded") func limited() async throws
+    {
+        let batch = try await firstBatch()
+        var sink = HTTPSink(url: try #require(URL(string: region.address)))
+        for (before, isAlive) in [("502", false), ("429", false), ("500", true), ("429", true)] {
+            sink.url = try #require(URL(string: "\(region.address)/\(before)"))
+            try? await sink.send(batch)
+            sink.url = try #require(URL(string: "\(region.address)/429"))
+            #expect(((try? await sink.probe()) != nil) == isAlive, "after \(before)")
+            let failure = await #expect(throws: RegionUnavailable.self) { try await sink.send(batch) }
+            #expect(failure?.isSignOfLife == isAlive, "after \(before)")
+        }
+        await controller.close()
+    }
+
     @Test("a response about credentials, a proxy or the path blames no write, and is no sign of life")
     func misconfigured() async throws {
         let batch = try await firstBatch()

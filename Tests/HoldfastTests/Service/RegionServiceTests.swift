@@ -52,12 +52,19 @@ import Testing
         )
     }
 
-    private func services() -> (home: RegionService, link: Link, away: RegionService) {
+    private func services(writesCommute: Bool = true) -> (home: RegionService, link: Link, away: RegionService) {
         let home = RegionService(controller, sinks: ["us": us, "eu": eu], outbox: eu.outbox)
         let link = Link(home)
         return (
             home, link,
-            RegionService("us", regions: ["us", "eu"], controller: link, outbox: us.outbox, logger: .silent)
+            RegionService(
+                "us",
+                regions: ["us", "eu"],
+                controller: link,
+                outbox: us.outbox,
+                writesCommute: writesCommute,
+                logger: .silent
+            )
         )
     }
 
@@ -103,6 +110,24 @@ import Testing
         try await end(running)
     }
 
+    @Test("the writes that a former primary relays become its dead letters, unless they commute") func late()
+        async throws
+    {
+        let (home, link, away) = services(writesCommute: false)
+        let running = [away, home].map { service in Task { try await service.run() } }
+        link.lost.withLock { $0 = ["append"] }
+        try await away.write(waitMilliseconds: 600_000) { _ in try await us.take("old") }
+        try await controller.demoteAndPromote("us")
+        try await until { (try? await home.write { _ in try await eu.take("new") }) == true }
+        link.lost.withLock { $0 = [] }
+        try await until { try us.saved() + eu.saved() == 0 }
+        try await until { try await controller.statistics().allSatisfy { $0.entries == 0 } }
+        #expect(try eu.effects() == ["new"])
+        #expect(try await controller.deadLetters(for: "us").map(\.write.request) == ["old"])
+        #expect(await code { try await controller.readmit("us") } == .needsResync)
+        try await end(running)
+    }
+
     @Test("with the default settings, a request that is repeated after a failover has one effect", .defaultSettings)
     func failoverWithDefaults() async throws { try await failover() }
 
@@ -112,7 +137,12 @@ import Testing
     )
     func ending(isInGroup: Bool) async throws {
         let isSending = Lock(false)
-        let service = RegionService(controller, sinks: ["us": Stuck(isSending: isSending)], outbox: eu.outbox)
+        let service = RegionService(
+            controller,
+            sinks: ["us": Stuck(isSending: isSending)],
+            outbox: eu.outbox,
+            writesCommute: true
+        )
         let group = ServiceGroup(services: [service], logger: .silent)
         let running = Task { if isInGroup { try await group.run() } else { try await service.run() } }
         try await eu.take("a")

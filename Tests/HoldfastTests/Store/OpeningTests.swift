@@ -28,7 +28,7 @@ import Testing
         await again.close()
     }
 
-    @Test("openOrCreate creates a store at the first start, and keeps its queues and configuration at the next ones")
+    @Test("openOrCreate creates a store at the first start, and keeps its queues and its primary at the next ones")
     func openOrCreate() async throws {
         let directory = try TemporaryDirectory()
         let path = directory.appending("store")
@@ -39,7 +39,7 @@ import Testing
                 configuration: FailoverConfiguration(local: local, regions: ["us", "eu"]),
                 options: Deployment.options
             )
-            #expect(controller.configuration.local == "us")
+            #expect(controller.actingPrimary == "us")
             try await controller.append([write(start)], to: "eu")
             #expect(try await controller.pendingCount(for: "eu") == start)
             await controller.close()

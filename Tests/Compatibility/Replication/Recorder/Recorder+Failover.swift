@@ -21,6 +21,9 @@ extension Recorder {
         try await run(.withContext(.replacePrimary("us", with: "ap", force: true, ifEpoch: epoch), context))
         try await emptyQueues()
         try await failBack()
+        try await run(.markResync("eu"))
+        try await run(.replacePrimary("us", with: "eu", force: false, ifEpoch: nil), refusedWith: .needsResync)
+        try await run(.clearResync("eu"))
         try await run(.replacePrimary("us", with: "eu", force: false, ifEpoch: nil))
         try await failBack()
         try await suspect(["eu", "ap"])
@@ -55,6 +58,27 @@ extension Recorder {
             try await run(.closing(.advance(number, to: stage)))
         }
         try await run(.closing(.finish(number)))
+    }
+
+    /// Records a lease without a configured duration, the detector's choice, and the late writes of a former primary.
+    func recordDefaultLeases() async throws {
+        try await run(.recordKeeper("us"))
+        let number = try await begin(.handover(to: "eu", withinMilliseconds: 8000, ifEpoch: epoch))
+        try await run(.recordKeeper("us"))
+        try await run(.closing(.finish(number)), refusedWith: .illegalTransition)
+        try await suspect(["us"])
+        try await append(newWrites(2), to: "ap")
+        try await run(.closing(.promote(begin(.failover(of: "us", .automaticFailover, ifEpoch: nil)), "ap")))
+        for command in [FailoverCommand.response("us"), .response("ap"), .heartbeat("eu")] { try await run(command) }
+        for commutes in [true, false] {
+            var writes = newWrites(3)
+            for index in writes.indices { writes[index].clock = index == 1 ? [7] : [] }
+            let sender = OutboxSender("us", commutes: commutes, isTable: commutes)
+            try await run(.appendFromOutbox(["eu", "ap"], frames(writes), sender))
+        }
+        try await run(.dropDead("us", .all, below: .max))
+        try await emptyQueues()
+        try await failBack()
     }
 
     private func begin(_ step: FailoverCommand.PendingChangeStep) async throws -> UInt64 {
