@@ -56,6 +56,7 @@ extension ControlTarget {
             return try await self.append(writes.withLateIdentities, from: outbox, to: regions, ifEpoch: ifEpoch)
         }
         let others = try regions(except: sender)
+        if !commutes { try checkPrimaryIsNamed() }
         let receipts = try await append(to: others)
         // A replica that lags learns of a new region only while it applies its append, and must repeat it for that one.
         let added = regions.filter { $0 != sender && !others.contains($0) }
@@ -66,8 +67,20 @@ extension ControlTarget {
     func append(fromOutbox writes: [OutstandingWrite], to regions: [RegionID], commutes: Bool)
         async throws(HoldfastError)
     {
+        if !commutes { try checkPrimaryIsNamed() }
         let origin = if let write = writes.first { write.origin } else { try localMachine().actingPrimary }
         _ = try await append(writes, from: OutboxSender(origin, commutes: commutes, isTable: true), to: regions)
+    }
+
+    /// Throws while nobody has named the primary of a restored deployment, because any write could then be a late one.
+    ///
+    /// The writes stay in their outbox. A replica that lags errs on the safe side, because no command begins this state.
+    private func checkPrimaryIsNamed() throws(HoldfastError) {
+        guard try localMachine().leases.awaitsPrimary else { return }
+        throw HoldfastError(
+            code: .notLeader,
+            message: "The writes must stay in their outbox for now. \(FailoverMachine.namingAdvice)"
+        )
     }
 
     /// Queues writes by the command that recognises late ones, and logs those.

@@ -26,7 +26,7 @@ extension Diagnostics {
             let problems = health.problems
             if state.wal == nil { checkLosses(queue, problems, state) } else { checkDatabase(queue, state) }
             if let problem = blockage?.problem(of: queue.region) { warn(queue, problem.finding, problem.action) }
-            checkLateWrites(queue, state)
+            checkLateWrites(status, queue, state)
             if problems.contains(.paused) { explainPause(queue, state) }
             if problems.contains(.sendsFail), state.superblock.backedUp == nil {
                 explainStall(queue, state, errors[queue.region])
@@ -95,14 +95,14 @@ extension Diagnostics {
         )
     }
 
-    private mutating func checkLateWrites(_ queue: QueueStatistics, _ state: StoreState) {
+    private mutating func checkLateWrites(_ status: RegionStatus, _ queue: QueueStatistics, _ state: StoreState) {
         guard state.wal == nil, let late = state.superblock.outbox?.late[queue.region] else { return }
         warn(
             queue,
             "\(counted(late.count, "write")) from this region's outbox arrived while another region was the "
                 + "primary, the last at \(timeText(late.last)). Late writes that can be ordered were delivered, and "
                 + "any others became this region's dead letters.",
-            queue.dead > 0
+            queue.dead > 0 && !status.role.isActingPrimary
                 ? "Repeat the dead letters that you still want through the primary, drop them all, and then replace this "
                     + "region's data with a copy."
                 : "Compare the regions' data, unless all your writes can be applied in any order."
