@@ -9,7 +9,8 @@
 ///
 /// A switchover (``Kind/handover(to:)``) must also lose no write. After the leases have expired, it waits until the old
 /// primary confirms that all its writes are in the queues, and until the target's queue is empty. Without a configured
-/// lease duration, the confirmation is needed only if a keeper of the old primary asks for a lease meanwhile.
+/// lease duration, the confirmation is needed only if the old primary has relayed writes from an outbox, or if its
+/// keeper asks for a lease meanwhile.
 ///
 /// At most one change is pending at a time. It is part of the machine's stored state, so if the process that drives it
 /// crashes, the controller later completes a failover or aborts a switchover. An aborted change leaves the primary and
@@ -97,6 +98,9 @@ public struct LeaseRecord: Sendable, Hashable {
     package var backlogPositions: UInt64?
     /// The regions that have sent a heartbeat of their own since the last promotion; nil once the primary has.
     package var heardSincePromotion: Set<RegionID>?
+
+    /// Whether the primary has relayed writes from an outbox since its first lease without a configured duration.
+    package var hasOutbox = false
 
     /// Creates the record of a deployment without leases.
     public init() {}

@@ -32,6 +32,26 @@ extension FailoverMachine {
         return leases.closing?.waivesConfirmation ?? !leases.needsClosing
     }
 
+    /// Records that the primary ships its writes from an outbox, so that a switchover never waives its confirmation.
+    package mutating func recordOutbox(in region: RegionID) {
+        guard hasUnrecordedOutbox(in: region) else { return }
+        leases.hasOutbox = true
+        leases.closing?.waivesConfirmation = false
+    }
+
+    /// Whether ``recordOutbox(in:)`` would change the state.
+    package func hasUnrecordedOutbox(in region: RegionID) -> Bool {
+        region == actingPrimary && mayWaiveConfirmation
+    }
+
+    /// Whether a switchover goes ahead without a confirmation if no keeper asks during it.
+    ///
+    /// A keeper that has run once and was then removed must not block every later switchover. But an outbox can hold
+    /// confirmed writes while its keeper is merely stalled.
+    private var mayWaiveConfirmation: Bool {
+        leases.needsClosing && configuration.leaseMilliseconds == nil && !leases.hasOutbox && !hasLegacyRules
+    }
+
     /// Records how many positions the queue of a region that has just been promoted had assigned.
     package mutating func recordBacklog(positions: UInt64) { leases.backlogPositions = positions }
 
@@ -58,10 +78,7 @@ extension FailoverMachine {
         try checkHandover(to: target, pending)
         if let closing = leases.closing { throw refusal(during: closing, "switchover") }
         let number = close(.handover(to: target), withinMilliseconds, now)
-        // A keeper that has run once and was then removed must not block every later switchover.
-        if !hasLegacyRules, leases.needsClosing, configuration.leaseMilliseconds == nil {
-            leases.closing?.waivesConfirmation = true
-        }
+        if mayWaiveConfirmation { leases.closing?.waivesConfirmation = true }
         return number
     }
 

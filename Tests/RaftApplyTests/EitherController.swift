@@ -86,6 +86,19 @@ struct EitherController {
         return try await target.append(writes, to: [region], ifEpoch: nil, waitMilliseconds: 0, as: nil)
     }
 
+    /// Appends as the outbox of a region does.
+    @discardableResult
+    func relay(_ writes: [OutstandingWrite], from sender: RegionID) async throws -> [AppendReceipt] {
+        try await target.append(
+            .known(writes),
+            except: sender,
+            commutes: false,
+            ifEpoch: nil,
+            waitMilliseconds: 0,
+            as: nil
+        )
+    }
+
     func deliver(to region: RegionID, through position: UInt64) async throws {
         try await target.commit(.acknowledge(region, through: position, batch: nil, ifEpoch: nil))
     }

@@ -86,6 +86,25 @@ import Testing
         await deployment.close()
     }
 
+    @Test("a switchover waits for an outbox whose keeper has stalled, in its epoch", arguments: Kind.allCases)
+    func stalledOutbox(kind: Kind) async throws {
+        let deployment = try await EitherController(kind)
+        _ = try await deployment.lease("us")
+        try await deployment.relay([Replicas.write(1)], from: "us")
+        try await deployment.deliver(to: "eu", through: 1)
+        try await deployment.target.commit(.closing(.handover(to: "eu", withinMilliseconds: 5000, ifEpoch: nil)))
+        await #expect(throws: HoldfastError.self) { try await deployment.target.commit(.closing(.finish(1))) }
+        try await deployment.target.flushToFiles()
+        let stored = try await deployment.target.store.read { (view) throws(HoldfastError) in try view.machine() }
+        #expect(stored.leases.hasOutbox)
+        for stage in [Closing.Stage.asking, .confirmed] {
+            try await deployment.target.commit(.closing(.advance(1, to: stage)))
+        }
+        try await deployment.target.commit(.closing(.finish(1)))
+        #expect(deployment.primary == "eu" && deployment.target.machine?.leases.hasOutbox == false)
+        await deployment.close()
+    }
+
     @Test("a new primary gets no lease until the writes from before its promotion have left", arguments: Kind.allCases)
     func backlog(kind: Kind) async throws {
         let deployment = try await EitherController(kind)
@@ -139,15 +158,7 @@ import Testing
         writes[2].clock = [7]
         writes[3].clock = try RequestTable.clock(of: "no version")
         func relay(_ count: Int) async throws -> [AppendReceipt] {
-            let known = AppendWrites.known(Array(writes.prefix(count)))
-            return try await deployment.target.append(
-                known,
-                except: "us",
-                commutes: false,
-                ifEpoch: nil,
-                waitMilliseconds: 0,
-                as: nil
-            )
+            try await deployment.relay(Array(writes.prefix(count)), from: "us")
         }
         _ = try await relay(1)
         try await failOver(deployment, to: "eu")

@@ -56,7 +56,7 @@ extension ControlTarget {
             return try await self.append(writes.withLateIdentities, from: outbox, to: regions, ifEpoch: ifEpoch)
         }
         let others = try regions(except: sender)
-        if !commutes { try checkPrimaryIsNamed() }
+        try await admitOutbox(of: sender, commutes: commutes)
         let receipts = try await append(to: others)
         // A replica that lags learns of a new region only while it applies its append, and must repeat it for that one.
         let added = regions.filter { $0 != sender && !others.contains($0) }
@@ -67,20 +67,21 @@ extension ControlTarget {
     func append(fromOutbox writes: [OutstandingWrite], to regions: [RegionID], commutes: Bool)
         async throws(HoldfastError)
     {
-        if !commutes { try checkPrimaryIsNamed() }
         let origin = if let write = writes.first { write.origin } else { try localMachine().actingPrimary }
+        try await admitOutbox(of: origin, commutes: commutes)
         _ = try await append(writes, from: OutboxSender(origin, commutes: commutes, isTable: true), to: regions)
     }
 
-    /// Throws while nobody has named the primary of a restored deployment, because any write could then be a late one.
-    ///
-    /// The writes stay in their outbox. A replica that lags errs on the safe side, because no command begins this state.
-    private func checkPrimaryIsNamed() throws(HoldfastError) {
-        guard try localMachine().leases.awaitsPrimary else { return }
-        throw HoldfastError(
-            code: .notLeader,
-            message: "The writes must stay in their outbox for now. \(FailoverMachine.namingAdvice)"
-        )
+    /// Checks that an outbox may relay its writes now, and records it if it is the primary's.
+    private func admitOutbox(of sender: RegionID, commutes: Bool) async throws(HoldfastError) {
+        let machine = try localMachine()
+        // Until a restored deployment has its primary, any write could be a late one. A replica that lags errs on the
+        // safe side, because no command begins this state.
+        guard commutes || !machine.leases.awaitsPrimary else {
+            let message = "The writes must stay in their outbox for now. \(FailoverMachine.namingAdvice)"
+            throw HoldfastError(code: .notLeader, message: message)
+        }
+        if machine.hasUnrecordedOutbox(in: sender) { try await commit(.recordOutbox(sender), by: .call) }
     }
 
     /// Queues writes by the command that recognises late ones, and logs those.

@@ -81,7 +81,7 @@ package enum ControllerRows {
         bytes.append(bigEndian: record.closings)
         let flags = [
             record.closing != nil, record.awaitsPrimary, record.closing?.waivesConfirmation == true,
-            record.backlogPositions != nil, record.heardSincePromotion != nil,
+            record.backlogPositions != nil, record.heardSincePromotion != nil, record.hasOutbox,
         ]
         bytes.append(flags.reversed().reduce(0) { $0 << 1 | ($1 ? 1 : 0) })
         if let closing = record.closing {
@@ -102,8 +102,9 @@ package enum ControllerRows {
         record.longestMilliseconds = try reader.signed("longest lease")
         record.closings = try reader.number(UInt64.self, "closings")
         let flags = try reader.byte("lease flags")
-        guard flags & ~31 == 0, flags & 5 != 4 else { throw FormatError("lease flags \(flags) are unknown") }
+        guard flags & ~63 == 0, flags & 5 != 4 else { throw FormatError("lease flags \(flags) are unknown") }
         record.awaitsPrimary = flags & 2 != 0
+        record.hasOutbox = flags & 32 != 0
         if flags & 1 != 0 {
             let (kind, stage) = (try reader.closingKind(), try reader.closingStage())
             let deadline = Timestamp(milliseconds: try reader.signed("deadline"))
@@ -154,7 +155,7 @@ extension LeaseRecord {
 
     /// Whether the row has fields that came with ``Superblock/promotionFeature``.
     var needsPromotionFeature: Bool {
-        backlogPositions != nil || heardSincePromotion != nil || closing?.waivesConfirmation == true
+        backlogPositions != nil || heardSincePromotion != nil || hasOutbox || closing?.waivesConfirmation == true
     }
 }
 

@@ -45,7 +45,7 @@ ROWS = (
     ("controller", rb"mtime", "i64 0-1 i64"),
     ("controller", rb"mconfiguration", "name names tiers i64 u32 0-1 i64 0-1"),
     ("controller", rb"mlimits", "0-3 u64 u64"),
-    ("controller", rb"mleases", "i64 i64 u64 0-31 rest"),
+    ("controller", rb"mleases", "i64 i64 u64 0-63 rest"),
     ("controller", rb"mwal", "hash u64 u64 u64 0-1 rest"),
     ("controller", rb"r" + NAME, "0-3 0-3 i64"),
     ("controller", rb"p" + NAME, "0-7 u32 u32 u32 u64 u32 u32 u32 u32 0-2"),

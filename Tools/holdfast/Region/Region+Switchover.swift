@@ -14,9 +14,8 @@ extension Region {
                 delivered, and then promotes the region. If no service is delivering it, the queue must already be \
                 empty.
 
-                If leases are enabled, the old primary must confirm that all its writes have been queued, and dead \
-                letters block the switchover. Without leases, the output reports the number of dead letters, and the \
-                commands to retry or drop them.
+                If the old primary takes leases, it must confirm that all its writes have been queued. A region that \
+                is marked needsResync or has dead letters is refused.
 
                 Example:
                   holdfast region switchover ./store --region eu-west-1

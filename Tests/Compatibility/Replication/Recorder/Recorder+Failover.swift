@@ -66,6 +66,7 @@ extension Recorder {
         let number = try await begin(.handover(to: "eu", withinMilliseconds: 8000, ifEpoch: epoch))
         try await run(.recordKeeper("us"))
         try await run(.closing(.finish(number)), refusedWith: .illegalTransition)
+        try await run(.recordOutbox("us"))
         try await suspect(["us"])
         try await append(newWrites(2), to: "ap")
         try await run(.closing(.promote(begin(.failover(of: "us", .automaticFailover, ifEpoch: nil)), "ap")))
