@@ -117,10 +117,26 @@ import Testing
         #expect(refusal.validMilliseconds == 0 && refusal.backlog == 2)
         #expect(try await deployment.target.health().backlog == 2)
         #expect(try await deployment.lease("eu", waitsForBacklog: false).validMilliseconds == 1000)
+        #expect(try await deployment.target.health().backlog == nil)
         #expect(try await deployment.lease("eu").validMilliseconds == 0)
         try await deployment.deliver(to: "eu", through: 3)
         let grant = try await deployment.lease("eu")
         #expect(grant.validMilliseconds == 1000 && grant.backlog == nil)
+        await deployment.close()
+    }
+
+    @Test(
+        "a replay parks no write of the backlog if the primary takes leases",
+        arguments: Kind.allCases,
+        [false, true]
+    )
+    func rejectedBacklog(kind: Kind, asks: Bool) async throws {
+        let deployment = try await EitherController(kind)
+        try await deployment.append(1...1, to: "eu")
+        try await failOver(deployment, to: "eu")
+        if asks { _ = try await deployment.lease("eu") }
+        try await deployment.parkHead(of: "eu")
+        #expect(try await deployment.queue(of: "eu").dead == (asks ? 0 : 1))
         await deployment.close()
     }
 

@@ -97,7 +97,8 @@ public struct Lease: Sendable, Hashable {
     package init(_ machine: FailoverMachine, for request: LeaseRequest, backlog: UInt64?) {
         let closing = machine.leases.closing
         let length = machine.configuration.leaseMilliseconds ?? LeaseRecord.defaultMilliseconds
-        let waits = backlog != nil && request.waitsForBacklog
+        // A primary that an earlier release has promoted may be writing despite its backlog, so its keeper decides.
+        let waits = backlog != nil && request.waitsForBacklog && machine.leases.backlogPositions != nil
         // Requests double as heartbeats, so they must be frequent enough for the failure detector too. While a change
         // or a backlog is pending, writers are blocked until a response grants a lease, so poll faster.
         let usual = min(length / 8, machine.configuration.suspectAfterMilliseconds / 4)

@@ -44,7 +44,7 @@ extension NodeAPI {
         if let target = backend.target, let machine = target.machine {
             let ages = target.leaseRequestAges
             skipped = await target.store.skippedSuccessors(machine, leaseRequestAges: ages, now: target.now)
-            backlog = try? await target.store.backlogBeforeLease(machine)
+            backlog = await target.store.backlogBeforeLease(machine, target.leases)
         }
         let members: JSONFields = [
             "member": backend.name, "appliedIndex": view.index, "lastIndex": lastIndex.json, "log": log,

@@ -46,7 +46,9 @@ extension ClusterStatus {
             problems.append(Problem(.awaitsPrimary, text: FailoverMachine.namingAdvice, advice: command))
         }
         if let backlog {
-            problems.append(Problem(.backlog, text: FailoverMachine.backlogText(backlog), advice: FailoverMachine.backlogAdvice))
+            problems.append(
+                Problem(.backlog, text: FailoverMachine.backlogText(backlog), advice: FailoverMachine.backlogAdvice)
+            )
         }
         if let use = totalLimitUse, use >= ProblemKind.limitUseMax {
             let text = "A queue is at \(Int(min(use, 10) * 100)) % of what the total limit leaves it."
@@ -301,14 +303,15 @@ extension ClusterStatus {
                 advice: "check the program and the database of \(region.region)"
             )
         }
+        let refusal =
+            "\(region.region) refuses \(positionsText(failure))\(identity), with \(queued): \(failure.message)."
+        guard region.region != actingPrimary || backlog == nil else {
+            return Problem(.sendsFail, text: refusal, advice: FailoverMachine.backlogAdvice)
+        }
         let settings = #"'{"attemptsMax":5,"exhausted":"park"}'"#
         return Problem(
             .sendsFail,
-            text:
-                """
-                \(region.region) refuses \(positionsText(failure))\(identity), with \(queued): \
-                \(failure.message). Repair the receiver, or set the write aside as a dead letter:
-                """,
+            text: "\(refusal) Repair the receiver, or set the write aside as a dead letter:",
             next: "curl -d \(settings) \(shellQuoted(address + "/replay" + query))"
         )
     }
