@@ -75,6 +75,23 @@ import Testing
         await deployment.close()
     }
 
+    @Test("a failover waits for the backlog unless the successor takes leases", arguments: [false, true])
+    func successorWithoutKeeper(asks: Bool) async throws {
+        let deployment = try await EitherController(.local)
+        for region in (asks ? ["us", "eu"] : ["us"]) as [RegionID] { _ = try await deployment.lease(region) }
+        try await deployment.append(1...1, to: "eu")
+        var batches = deployment.target.store.batches("eu").makeAsyncIterator()
+        #expect(try await batches.next() != nil)
+        try await deployment.target.commit(.closing(.failover(of: "us", .failover(to: "eu", force: false), ifEpoch: 1)))
+        try await deployment.pass(seconds: 4)
+        #expect(deployment.primary == (asks ? "eu" : "us"))
+        try await deployment.deliver(to: "eu", through: 1)
+        try await deployment.pass(seconds: 1)
+        #expect(deployment.primary == "eu")
+        withExtendedLifetime(batches) {}
+        await deployment.close()
+    }
+
     @Test("a switchover needs a confirmation only if a keeper asks during it", arguments: Kind.allCases, [false, true])
     func confirmation(kind: Kind, asks: Bool) async throws {
         let deployment = try await EitherController(kind)

@@ -76,8 +76,12 @@ extension ControlTarget {
     {
         let remaining = leases.remainingWait(machine)
         guard remaining < 0 else { return .leases }
-        guard !machine.leases.needsClosing else { return .over(milliseconds: -remaining) }
+        guard machine.configuration.leaseMilliseconds == nil else { return .over(milliseconds: -remaining) }
         let (queues, delivered) = try await queuesAndBacklog(of: successor)
+        // A lease of the old primary does not show that the successor has a keeper too.
+        if machine.leases.needsClosing, delivered.map({ leases.requestAges[$0.region] != nil }) ?? true {
+            return .over(milliseconds: -remaining)
+        }
         return leases.backlogWait(machine, queues, delivered: delivered)
     }
 

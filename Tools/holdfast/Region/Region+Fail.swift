@@ -12,10 +12,10 @@ extension Region {
                 needsResync or has dead letters is promoted only with --force. The new epoch is a fencing token: pass \
                 it to every system that must reject requests from the old primary.
 
-                If the old primary has had a lease, the command waits until that has expired. Otherwise it waits while \
-                a replay delivers the successor's queue. Meanwhile it prints the number of the pending failover (its \
-                'closing' number). To skip the wait, power the old primary off after that number has appeared, and \
-                then run the command a second time with --primary-is-off and that number.
+                If the old primary has had a lease, the command waits until that has expired. Unless the successor \
+                takes leases, it also waits while a replay delivers that region's queue. Meanwhile it prints the \
+                number of the pending failover (its 'closing' number). To skip the wait, power the old primary off \
+                after that number has appeared, and then run the command again with --primary-is-off and that number.
 
                 Examples:
                   holdfast region fail ./store --region us-east-1 --if-epoch 1
