@@ -5,7 +5,7 @@ package import ReplayStore
 // The steps of a change of primary that the controller takes by itself.
 
 /// What a pending failover is waiting for.
-enum FailoverWait {
+package enum FailoverWait {
     /// The old primary may still hold a lease.
     case leases
     /// A replay is delivering the writes that the successor's queue had when the failover began.

@@ -1,5 +1,6 @@
 import ArgumentParser
 import Holdfast
+import HoldfastPlatform
 import HoldfastTextFormats
 
 extension Region {
@@ -58,7 +59,31 @@ extension Region {
             Region.afterInterruptedChange
         }
 
+        /// Waits while 'holdfast replay' delivers the successor's queue.
+        ///
+        /// That command needs the store between its sends, so the controller cannot wait for it with the store open.
+        private func waitForReplayCommand() throws {
+            let store = target.argument.store
+            guard primaryIsOff == nil, !StoreLocation(store).isRemote else { return }
+            var wait: BacklogWait?
+            while true {
+                // The failover itself reports a store that cannot be read.
+                guard let reader = try? StoreLocation(store).openReader(), let queues = try? reader.state().queues
+                else { return }
+                let plan = try? reader.withSnapshot { (view) throws(HoldfastError) in try view.failoverPlan() }
+                guard let queue = queues.first(where: { $0.region == successor ?? plan?.successor }), !queue.isPaused,
+                    (try? FileLock.isHeld(TransientStore.lockPath(store, queue.region))) == true
+                else { return }
+                let now = SystemTime().elapsedMilliseconds
+                wait = wait ?? BacklogWait(queues, now: now)
+                guard case .backlog = wait?.update(queue, now: now) else { return }
+                try Task.checkCancellation()
+                System.sleep(milliseconds: 20)
+            }
+        }
+
         func run() async throws {
+            try waitForReplayCommand()
             do {
                 let command = FailoverCommand.failover(
                     of: target.region,
