@@ -151,7 +151,9 @@ package enum ControllerRows {
 
 extension LeaseRecord {
     /// Whether a local store must keep the record, in the row `leases`.
-    package var needsRow: Bool { needsClosing || awaitsPrimary || needsPromotionFeature }
+    package var needsRow: Bool {
+        needsClosing || awaitsPrimary || needsPromotionFeature || closing?.isHandover == false
+    }
 
     /// Whether the row has fields that came with ``Superblock/promotionFeature``.
     var needsPromotionFeature: Bool {

@@ -261,6 +261,13 @@ extension Diagnostics {
     ) {
         if status.awaitsReadmission, state.wal != nil, queue.needsResync { return }
         let message = "This region is \(status.role.rawValue) and \(status.state.rawValue)"
+        if status.role.isActingPrimary, let closing = state.machine.leases.closing, !closing.isHandover {
+            return warn(
+                queue,
+                "\(message). \(FailoverMachine.pendingFailoverText)",
+                FailoverMachine.pendingFailoverAdvice(closing.number, of: "\(status.region)", store: shellQuoted(store))
+            )
+        }
         guard status.awaitsReadmission else {
             if state.wal != nil, let error {
                 return warn(

@@ -116,7 +116,7 @@ extension Route {
         ],
         "leader?": .text, "epoch?": .count,
         "actingPrimary?": .region, "configuration?": .configuration, "awaitsPrimary?": .flag,
-        "backlog?": .count,
+        "backlog?": .count, "pendingFailover?": .count,
         "skippedSuccessors?": .list(.region),
         "replicas": .list([
             "member": .text, "address?": .text, "syncedIndex": .count, "lag": .count, "silentMs": .integer,

@@ -135,6 +135,8 @@ package struct ClusterStatus: Decodable {
     var awaitsPrimary: Bool?
     /// How many writes from before its promotion keep the primary from getting a lease.
     var backlog: UInt64?
+    /// The number of the failover that has begun, but has not promoted a region yet.
+    var pendingFailover: UInt64?
     /// The regions that could replace the suspect primary if they had not stopped requesting leases.
     var skippedSuccessors: [String]?
     var configuration: Configuration?

@@ -52,6 +52,7 @@ extension NodeAPI {
             "epoch": (machine?.epoch).json, "actingPrimary": (machine?.actingPrimary).json,
             "configuration": (machine?.configuration.json).json, "replicas": replicas ?? [],
             "regions": regions, "awaitsPrimary": machine?.leases.awaitsPrimary, "backlog": backlog,
+            "pendingFailover": machine?.leases.closing.flatMap { $0.isHandover ? nil : $0.number },
             "skippedSuccessors": skipped.isEmpty ? nil : skipped,
             "mode": replicated == nil ? "local" : "replicated", "version": server.version,
             "needsCredentials": server.needsCredentials, "exposure": server.exposure,

@@ -172,11 +172,20 @@ extension ClusterStatus {
         let query = "?region=\(region.region)"
         if region.region == actingPrimary {
             let silence = "The acting primary \(region.region) is \(region.state): no heartbeats arrive"
+            if let pendingFailover {
+                let store = shellQuoted(address)
+                return Problem(
+                    .silent,
+                    text: "\(silence). \(FailoverMachine.pendingFailoverText)",
+                    advice: FailoverMachine.pendingFailoverAdvice(pendingFailover, of: region.region, store: store)
+                )
+            }
             if let names = skippedSuccessors?.joined(separator: ", ") {
                 return Problem(
                     .silent,
                     text: "\(silence). It stays the primary, because none arrive from \(names) either.",
-                    advice: "check the regions' way to the controller: its load balancer, certificate and tokens"
+                    advice: "check the regions' way to the controller: its load balancer, certificate and tokens. "
+                        + "If it works, and \(region.region) is down: POST /fail\(query)"
                 )
             }
             guard configuration?.automaticFailover != true else {

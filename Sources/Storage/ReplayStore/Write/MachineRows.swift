@@ -36,7 +36,7 @@ package enum MachineRows {
     ) throws(HoldfastError) {
         let core = transaction.core
         let record = snapshot.leases
-        // Without leases, a standalone store may lose a pending failover in a crash. Replicas must store it, because
+        // Without leases, a standalone store may lose a pending switchover in a crash. Replicas must store it, because
         // their states have to be identical.
         if record.needsRow || core.isReplicated && record.closings > 0 {
             let fields = ControllerRows.leases(snapshot.configuration.leaseMilliseconds, record)
