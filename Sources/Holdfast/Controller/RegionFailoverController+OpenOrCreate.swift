@@ -11,7 +11,8 @@ extension RegionFailoverController {
     ///
     /// An existing store follows each setting that the program has changed since its last start. In the others, it
     /// keeps what an operator has configured, and a warning is logged if that differs. Changed limits apply to the
-    /// queues that still have the program's earlier ones. Use ``openOrCreate(at:applying:limits:options:time:)`` to
+    /// queues that still have the program's earlier ones. A removed region stays until a start at which it has received
+    /// all its writes, and is not the primary. Use ``openOrCreate(at:applying:limits:options:time:)`` to
     /// overwrite an operator's configuration too.
     ///
     /// ```swift
@@ -123,6 +124,19 @@ extension RegionFailoverController {
                 // Without a record, nothing tells the program's changes from an operator's, so none is applied.
                 let last = try transaction.declaredSettings() ?? declared
                 let stored = failover.working.configuration
+                var declared = declared
+                if !overwrites {
+                    // Refusing the start would stop the replay that must empty the queue, so a later start removes it.
+                    for region in stored.regions
+                    where last.configuration.regions.contains(region)
+                        && !declared.configuration.regions.contains(region)
+                    {
+                        let row = try transaction.queue(region).row
+                        let isNeeded =
+                            region == failover.working.actingPrimary || row.entries > 0 || row.counters.dead > 0
+                        if isNeeded { declared.configuration.regions.append(region) }
+                    }
+                }
                 let new = stored.applyingChanges(
                     from: overwrites ? stored : last.configuration,
                     to: declared.configuration
@@ -194,6 +208,10 @@ extension FailoverConfiguration {
             result.regions =
                 new.regions.filter { regions.contains($0) || !old.regions.contains($0) }
                 + regions.filter { !new.regions.contains($0) && !old.regions.contains($0) }
+            if result.tiers != new.tiers {
+                // An operator's tiers must not name a region that the program has removed.
+                result.tiers = result.tiers.map { $0.filter(result.regions.contains) }.filter { !$0.isEmpty }
+            }
         }
         if detectorPauseAfterMilliseconds != nil, result.detectorPauseAfterMilliseconds == nil {
             // Keep the default value that `run()` has stored. Otherwise each start would change the configuration

@@ -67,6 +67,26 @@ import Testing
         }
     }
 
+    @Test("a removed region stays until it has received its writes, and then leaves an operator's tiers")
+    func removed() async throws {
+        let directory = try TemporaryDirectory()
+        var controller = try await Self.open(directory, Self.after)
+        var operated = Self.after
+        operated.tiers = [["us", "eu"], ["ap"]]
+        try await controller.configure(operated)
+        try await controller.append(key: "k", value: "v", to: "ap")
+        await controller.close()
+
+        controller = try await Self.open(directory, Self.before)
+        #expect(controller.configuration == operated)
+        try await LocalQueues(controller).commit(.acknowledge("ap", through: 1, batch: nil, ifEpoch: nil))
+        await controller.close()
+
+        controller = try await Self.open(directory, Self.before)
+        #expect(controller.configuration.regions == ["us", "eu"] && controller.configuration.tiers == [["us", "eu"]])
+        await controller.close()
+    }
+
     @Test("a store without a record of the program's settings keeps its own, and follows later changes") func unknown()
         async throws
     {
