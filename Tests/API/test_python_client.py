@@ -63,6 +63,17 @@ class ClientTest(ProgramTest):
         self.assertEqual(entries[0].identity, identity)
         self.assertEqual(self.client.primary(), ("us", 1))
 
+    def test_a_late_write_of_an_outbox_is_relayed_only_if_it_commutes(self) -> None:
+        def relay(sequence: int, **options: bool) -> list[int]:
+            write = holdfast.put("k", "v", identity=holdfast.Identity("us", 1, sequence))
+            return [each.accepted for each in self.client.relay("us", [write], **options)]
+
+        self.assertRaises(TypeError, self.client.relay, "us", [WRITE])
+        self.assertEqual(relay(1), [1, 1])
+        self.node.post("/fail?region=us&to=eu")
+        self.assertEqual([relay(2), relay(3, commutes=True)], [[0, 0], [1, 1]])
+        self.assertEqual(self.node.queue("us")["dead"], 1)
+
     def test_an_append_is_queued_once_past_dead_frozen_and_lossy_replicas(self) -> None:
         frozen = self.local(name="frozen")
         frozen.process.send_signal(signal.SIGSTOP)
