@@ -49,10 +49,11 @@ public struct FailoverConfiguration: Sendable, Hashable {
     /// The machine itself never starts a failover. Automatic failover is safe only with a replicated log or with a
     /// single controller.
     public var automaticFailover: Bool
-    /// The duration of the primary's lease, in milliseconds; nil, the default, turns leases off.
+    /// The duration of the primary's lease, in milliseconds; nil means one second.
     ///
-    /// With leases, each change of primary waits for this duration plus 25 %, so that no two regions write at the same
-    /// time. Choose at least five times the round-trip time to the controller, within ``leaseMillisecondsRange``.
+    /// If this is set, or a lease was granted, each change of primary waits for the duration plus 25 %, so that no two
+    /// regions write at the same time. Choose at least five times the round-trip time to the controller, within
+    /// ``leaseMillisecondsRange``.
     public var leaseMilliseconds: Int64?
 
     /// Creates a configuration without checking it.

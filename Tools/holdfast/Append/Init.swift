@@ -51,7 +51,7 @@ struct Init: AsyncParsableCommand {
         )
     )
     var suspectAfterMs = NumberOrDuration<1>(milliseconds: 15_000)
-    @Option(help: ArgumentHelp("Enable leases of this duration; see 'region lease'.", valueName: "duration"))
+    @Option(help: ArgumentHelp("The duration of a lease; see 'region lease'.", valueName: "duration"))
     var lease: DurationArgument?
     @Option(help: "The number of events that the history keeps; 0 keeps none.")
     var historyCapacity = 256

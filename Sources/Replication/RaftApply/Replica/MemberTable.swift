@@ -23,7 +23,7 @@ package struct MemberHealth: Sendable, Hashable, Codable {
     var firstSessionIndex: UInt64?
     /// True while a plug does the leader's work; a log that the replicas read themselves names its leader.
     package var isLeading: Bool?
-    /// How long ago each region last requested a lease from the member, in milliseconds; nil while leases are off.
+    /// How long ago each region last requested a lease from the member, in milliseconds; nil if no region takes leases.
     var leaseRequestAges: [String: Int64]?
 
     /// Other releases read and write this JSON, so a key never changes, and a new property must be optional.
