@@ -92,13 +92,15 @@ import Testing
         await plug.close()
     }
 
-    @Test("a new rollback copy of an old snapshot has the newest command version", arguments: Fixture.replication)
+    @Test("a new rollback copy has the version of its snapshot, but at least 11", arguments: Fixture.replication)
     func copy(fixture: Fixture) async throws {
         let log = try RecordedLog(fixture)
         let plug = try await log.openPlug()
         try RaftPlug.copyForRollback(log.snapshot, to: log.snapshot + ".copy", epochSeen: 1)
+        try plug.restore(from: log.snapshot)
+        let version = plug.replica.stateMachine.version
         try plug.restore(from: log.snapshot + ".copy")
-        #expect(plug.replica.stateMachine.version == FailoverCommand.versionMax)
+        #expect(plug.replica.stateMachine.version == max(version, 11))
         await plug.close()
     }
 
