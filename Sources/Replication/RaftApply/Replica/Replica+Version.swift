@@ -96,7 +96,8 @@ extension Replica {
     /// Reads the reports until every running member must be among them, or until `count` members are seen to run.
     @discardableResult
     fileprivate func listenForMembers(expecting count: Int? = nil) async throws(HoldfastError) -> MemberTable {
-        let end = clock.source.elapsedMilliseconds + options.proposalMilliseconds
+        let listening = options.reportMillisecondsMax + 2 * options.maintenanceMilliseconds
+        let end = clock.source.elapsedMilliseconds + listening + options.proposalMilliseconds
         while true {
             let table = try await readMembers()
             // A log stores the last report of each member, but a plug has only those since its last snapshot.
