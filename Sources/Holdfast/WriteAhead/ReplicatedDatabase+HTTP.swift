@@ -19,6 +19,8 @@ extension ReplicatedDatabase {
         if ControlMessage.linkKinds.contains(where: { message.starts(with: "\($0) ".utf8) }) {
             return Response(status: 200, body: await answer(message))
         }
+        // Until a store that has just started has read its log, it takes any other response to a probe for a heartbeat.
+        if message.isEmpty, let failure = databaseFailure { return Response(status: 503, body: Array(failure.utf8)) }
         do {
             return Response(status: 200, body: try await receive(message))
         } catch {
