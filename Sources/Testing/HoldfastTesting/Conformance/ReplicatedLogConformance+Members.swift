@@ -9,7 +9,9 @@ extension ReplicatedLogConformance {
         [
             logCase(.trimming, "all members see the last report of each member", logs: 2) { logs in
                 try await logs[0].report(MemberReport(member: "a", syncedIndex: 5))
-                let second = MemberReport(member: "a", syncedIndex: 9, digestIndex: 8, digest: "ab", at: 7)
+                var second = MemberReport(member: "a", syncedIndex: 9, digestIndex: 8, digest: "ab", at: 7)
+                // Without the version, the leader would never complete an upgrade.
+                second.version = 12
                 try await logs[0].report(second)
                 let other = MemberReport(member: "b", syncedIndex: 3, missingSnapshot: 2)
                 try await logs[1].report(other)
