@@ -129,6 +129,14 @@ class ProblemTest(RestoringTest):
         self.assertEqual(node.post("/lead?region=eu").json["validMs"], 0)
         self.reported(node, "backlog", 1)
 
+    def test_an_outbox_keeps_its_writes_until_a_restored_deployment_has_its_primary(self) -> None:
+        tool("init", "s", "--local", "us", "--regions", "us,eu")
+        self.succeeds(tool("restore", "s", "--to", "restored", "--epoch", 2, "--yes"))
+        node = self.local(name="restored")
+        self.assertEqual(node.ask("POST", "/append?except=eu", {"key": "k", "value": "v"}).status, 503)
+        node.post("/clear-resync?region=eu")
+        self.assertEqual(node.post("/append?except=eu", {"key": "k", "value": "v"}).json[0]["accepted"], 1)
+
     def test_restored_deployments(self) -> None:
         self.unpack("wal")
         tool("init", "s", "--local", "us", "--regions", "us,eu")

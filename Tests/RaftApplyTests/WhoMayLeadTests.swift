@@ -80,7 +80,10 @@ import Testing
         let deployment = try await EitherController(.local)
         for region in (asks ? ["us", "eu"] : ["us"]) as [RegionID] { _ = try await deployment.lease(region) }
         try await deployment.append(1...1, to: "eu")
-        var batches = deployment.target.store.batches("eu").makeAsyncIterator()
+        let replay = deployment.target.store.batches(for: "eu", entriesMax: 1, bytesMax: 1000) {
+            Timestamp(milliseconds: 0)
+        }
+        var batches = replay.makeAsyncIterator()
         #expect(try await batches.next() != nil)
         try await deployment.target.commit(.closing(.failover(of: "us", .failover(to: "eu", force: false), ifEpoch: 1)))
         try await deployment.pass(seconds: 4)
