@@ -86,12 +86,14 @@ extension Diagnostics {
 
     private mutating func checkBacklog(_ state: StoreState, _ reader: StoreReader) {
         let backlog = try? reader.withSnapshot { (view) throws(HoldfastError) in try view.backlog(of: view.machine()) }
-        guard state.machine.leases.needsClosing, let backlog else { return }
+        guard state.machine.leases.needsClosing, let backlog,
+            let primary = state.machine.regions.first(where: \.role.isActingPrimary)
+        else { return }
         addFinding(
             .warn,
             check: "primary",
             message: FailoverMachine.backlogText(backlog),
-            action: FailoverMachine.backlogAdvice
+            action: FailoverMachine.backlogAdvice(of: "\(primary.region)", store: shellQuoted(store))
         )
     }
 
@@ -103,8 +105,8 @@ extension Diagnostics {
                 + "primary, the last at \(timeText(late.last)). Late writes that can be ordered were delivered, and "
                 + "any others became this region's dead letters.",
             queue.dead > 0 && !status.role.isActingPrimary
-                ? "Repeat the dead letters that you still want through the primary, drop them all, and then replace this "
-                    + "region's data with a copy."
+                ? "Repeat the dead letters that you still want through the primary, drop them all, and then replace "
+                    + "this region's data with a copy."
                 : "Compare the regions' data, unless all your writes can be applied in any order."
         )
     }

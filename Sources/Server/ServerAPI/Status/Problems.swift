@@ -45,10 +45,9 @@ extension ClusterStatus {
             let command = "curl -d '' \(shellQuoted(address + "/clear-resync?region=REGION"))"
             problems.append(Problem(.awaitsPrimary, text: FailoverMachine.namingAdvice, advice: command))
         }
-        if let backlog {
-            problems.append(
-                Problem(.backlog, text: FailoverMachine.backlogText(backlog), advice: FailoverMachine.backlogAdvice)
-            )
+        if let backlog, let actingPrimary {
+            let advice = FailoverMachine.backlogAdvice(of: actingPrimary, store: shellQuoted(address))
+            problems.append(Problem(.backlog, text: FailoverMachine.backlogText(backlog), advice: advice))
         }
         if let use = totalLimitUse, use >= ProblemKind.limitUseMax {
             let text = "A queue is at \(Int(min(use, 10) * 100)) % of what the total limit leaves it."
@@ -315,7 +314,8 @@ extension ClusterStatus {
         let refusal =
             "\(region.region) refuses \(positionsText(failure))\(identity), with \(queued): \(failure.message)."
         guard region.region != actingPrimary || backlog == nil else {
-            return Problem(.sendsFail, text: refusal, advice: FailoverMachine.backlogAdvice)
+            let advice = FailoverMachine.backlogAdvice(of: region.region, store: shellQuoted(address))
+            return Problem(.sendsFail, text: refusal, advice: advice)
         }
         let settings = #"'{"attemptsMax":5,"exhausted":"park"}'"#
         return Problem(
