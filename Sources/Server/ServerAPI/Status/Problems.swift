@@ -190,8 +190,8 @@ extension ClusterStatus {
             guard configuration?.automaticFailover != true else {
                 return Problem(
                     .silent,
-                    text: "\(silence), and no other region can be promoted.",
-                    advice: "see what each region lacks with 'holdfast region plan'"
+                    text: "\(silence), and no other region can be promoted. See what each region lacks:",
+                    next: "holdfast region plan \(shellQuoted(address))"
                 )
             }
             return Problem(
