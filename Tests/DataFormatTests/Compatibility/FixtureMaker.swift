@@ -75,6 +75,7 @@ struct FixtureMaker {
         try await makeFailover()
         try await makeHistory()
         try await makeLeases()
+        try await makePromoted()
         try await makeWAL()
         try await makeUnclean()
         for name in ["journal", "journal-marked"] { try await makeJournal(name) }
@@ -382,6 +383,23 @@ struct FixtureMaker {
         let restored = directory.appending("restored")
         _ = try StoreBackup.restore(directory.appending("leases"), to: restored, as: .random(), epochSeen: 3)
         try keep("restored", restored)
+    }
+
+    /// Makes a store with a program's declared settings, whose new primary has a backlog, a lease and an outbox.
+    private func makePromoted() async throws {
+        let controller = try await RegionFailoverController.openOrCreate(
+            at: directory.appending("promoted"),
+            configuration: FailoverConfiguration(local: "us", regions: Self.regions),
+            options: Self.options,
+            time: time
+        )
+        try await controller.append(writes(1...3), to: "eu")
+        try await controller.demoteAndPromote("us", to: "eu")
+        for command in [FailoverCommand.heartbeat("ap"), .recordKeeper("eu"), .recordOutbox("eu")] {
+            _ = try await controller.commit(command)
+        }
+        await controller.close()
+        try keep("promoted", directory.appending("promoted"))
     }
 
     /// Relays a late write of an outbox, and then starts a write-ahead log with one entry and one diverged database.
