@@ -133,8 +133,8 @@ class OutboxTest(ProgramTest):
         self.start_node()
         self.set_token(TOKEN)
         outbox = self.launch_outbox("us", "eu")
-        self.assertNotEqual(outbox._process.wait(), 0)
-        self.assertIn("except=us", outbox._log.read_text())
+        self.assertIn("except=us", outbox._process.communicate()[0])
+        self.assertNotEqual(outbox._process.returncode, 0)
 
     def test_a_late_write_is_delivered_only_if_it_can_be_ordered(self) -> None:
         node = self.local()
@@ -143,7 +143,7 @@ class OutboxTest(ProgramTest):
         for query, clock, accepted in [("", "", 0), ("", "7", 1), ("&commutes=true", "", 1)]:
             receipts = node.post(f"/append?except=us{query}", {"key": "k", "value": "v", "clock": clock}).json
             self.assertEqual([receipt["accepted"] for receipt in receipts], [accepted] * 2)
-        self.assertEqual([node.queue("us")[name] for name in ("dead", "needsResync")], [1, True])
+        self.assertEqual([(row["dead"], row["needsResync"]) for row in node.get("/status").json["regions"]][-1], (1, True))
 
     def test_an_append_goes_to_the_current_regions_except_its_sender(self) -> None:
         node = self.local()

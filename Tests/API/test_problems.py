@@ -127,7 +127,7 @@ class ProblemTest(RestoringTest):
         node.post("/append?region=eu", writes([1]))
         node.post("/fail?region=us")
         self.assertEqual(node.post("/lead?region=eu").json["validMs"], 0)
-        self.reported(node, "backlog", 1)
+        self.reported(node, "backlog")
 
     def test_an_outbox_keeps_its_writes_until_a_restored_deployment_has_its_primary(self) -> None:
         tool("init", "s", "--local", "us", "--regions", "us,eu")

@@ -36,6 +36,25 @@ CHANGED: list[tuple[str, str]] = [
         "The version cannot be raised: only 1 of 3 members are running. Nothing was changed. Start the others, or "
         "repeat this without the number of members.",
     ),
+    # The epoch has had a lease, so a switchover checks the epoch before it proposes anything.
+    (
+        '"current":1,"path":"DIRECTORY/r1/replica"}}]}\n{"request":"POST /fail?region=eu"',
+        '"current":1}}]}\n{"request":"POST /fail?region=eu"',
+    ),
+    # A region that joins a deployment with data is marked.
+    (
+        '"removed":["ap"]},{"event":"configured"',
+        '"removed":["ap"]},{"event":"resyncNeeded","region":"ap"},{"event":"configured"',
+    ),
+    (
+        '},{"event":"configured","atMs":"<int>","added":["sa"]',
+        '},{"event":"resyncNeeded","region":"sa"},{"event":"configured","atMs":"<int>","added":["sa"]',
+    ),
+    # The write of a region that is not the primary is set aside.
+    (
+        '[{"region":"us","accepted":1,"first":1,"duplicates":[],"dropped":0},{"region":"ap","accepted":1,"first":7',
+        '[{"region":"us","accepted":0,"first":1,"duplicates":[],"dropped":0},{"region":"ap","accepted":0,"first":7',
+    ),
 ]
 
 ROUTES = """

@@ -190,7 +190,11 @@ extension SubcommandUse {
     ]
 
     private static let settings = [
-        changes("region add STORE af") { $0["af role"] = "secondary, healthy" },
+        changes("region add STORE af") { facts in
+            facts["af role"] = "secondary, healthy"
+            if facts["epoch"] != "1" { facts["af needs a resync"] = "yes" }
+        },
+        changes("region mark-resync STORE sa") { $0["sa needs a resync"] = "yes" },
         changes("region remove STORE sa") { facts in
             for fact in ["role", "paused", "needs a resync"] { facts["sa \(fact)"] = nil }
         },

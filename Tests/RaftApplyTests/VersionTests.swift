@@ -94,7 +94,7 @@ import Testing
     }
 
     @Test("beside a running member that knows too little, a replica only follows the log") func blocked() async throws {
-        let replicas = try await upgradedReplicas(from: 9, beside: 10)
+        let replicas = try await upgradedReplicas(from: 8, beside: 10)
         let (controller, entries) = (ReplicatedController(replicas.replicas[0]), replicas.log.entries.count)
         try await listen(replicas) { try await report(10, to: replicas.log) }
         let calls: [() async throws -> Void] = [

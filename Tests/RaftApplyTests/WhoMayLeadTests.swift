@@ -75,6 +75,26 @@ import Testing
         await deployment.close()
     }
 
+    @Test("of two failovers that expect the same epoch, the earlier fails once it has ended", arguments: Kind.allCases)
+    func concurrent(kind: Kind) async throws {
+        let deployment = try await EitherController(kind)
+        _ = try await deployment.lease("us")
+        var failovers: [Task<Promotion, any Error>] = []
+        for successor in ["eu", "ap"] as [RegionID] {
+            failovers.append(
+                Task { [controller = deployment.controller] in
+                    try await controller.demoteAndPromote("us", to: successor, force: false, ifEpoch: 1)
+                }
+            )
+            try await until { deployment.target.machine?.leases.closing?.successor == successor }
+        }
+        _ = try await deployment.lease("us")
+        try await deployment.pass(seconds: 2)
+        #expect(try await failovers[1].value.promoted == "ap")
+        #expect(await #expect(throws: HoldfastError.self) { try await failovers[0].value }?.code == .staleEpoch)
+        await deployment.close()
+    }
+
     @Test("a failover waits for the backlog unless the successor takes leases", arguments: [false, true])
     func successorWithoutKeeper(asks: Bool) async throws {
         let deployment = try await EitherController(.local)
@@ -219,8 +239,25 @@ import Testing
         await deployment.close()
     }
 
+    /// A clock that records the duration of each sleep, once its end is fixed.
+    private struct RecordingTime: TimeSource {
+        let elapsed = Lock<Int64>(0)
+        let sleeps = Lock<[Int64]>([])
+
+        var wallMilliseconds: Int64 { elapsedMilliseconds }
+        var elapsedMilliseconds: Int64 { elapsed.withLock { $0 } }
+
+        func advance(milliseconds: Int64) { elapsed.withLock { $0 += milliseconds } }
+
+        func sleep(milliseconds: Int64) async throws {
+            let end = elapsedMilliseconds + milliseconds
+            sleeps.withLock { $0.append(milliseconds) }
+            while elapsedMilliseconds < end { try await Task.sleep(for: .milliseconds(1)) }
+        }
+    }
+
     @Test("one lost renewal is repeated while the keeper may still write") func lostRenewal() async throws {
-        let time = ManualTime(wallMilliseconds: 0)
+        let time = RecordingTime()
         let requests = Lock(0)
         let keeper = LeadKeeper(region: "us", time: time, logger: .silent) { _ in
             let number = requests.withLock { count in
@@ -229,13 +266,14 @@ import Testing
             }
             if number == 2 { try await Task.sleep(for: .seconds(86_400)) }
             let lead = Lead(region: "us", epoch: 1)
-            return Lease(lead: lead, validMilliseconds: 8000, againMilliseconds: 1000, closing: nil, asksDrained: false)
+            return Lease(lead: lead, validMilliseconds: 8000, againMilliseconds: 900, closing: nil, asksDrained: false)
         }
         let renewing = Task { try await keeper.run() }
-        try await until { keeper.status.isHeld && time.sleepers == 1 }
-        time.advance(milliseconds: 1000)
-        try await until { requests.withLock { $0 } == 2 && time.sleepers == 1 }
-        time.advance(milliseconds: 1500)
+        // The keeper's sleeps are the renewal interval, and then the timeout of the lost request.
+        for (count, milliseconds) in [(1, 900), (2, 1550)] as [(Int, Int64)] {
+            try await until { requests.withLock { $0 } == count && time.sleeps.withLock { $0.contains(milliseconds) } }
+            time.advance(milliseconds: milliseconds)
+        }
         try await until { requests.withLock { $0 } == 3 }
         time.advance(milliseconds: 1600)
         try await until { keeper.status.isHeld }

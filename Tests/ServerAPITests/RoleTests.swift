@@ -31,7 +31,8 @@ import Testing
     @Test("each operation of /control and /link refuses every role below its own") func operations() async throws {
         let node = try await LocalAPI()
         let (reads, writes) = (
-            ["hello", "look", "health", "lead"], ["append", "ack", "heartbeat", "lease", "wal-start", "wal-append"]
+            ["hello", "look", "health", "lead"],
+            ["append", "ack", "heartbeat", "responded", "lease", "wal-start", "wal-append"]
         )
         for (kind, operation) in ControlOperation.all {
             // The unknown member keeps an admitted request from changing anything.

@@ -101,7 +101,9 @@ struct Reading {
             } else if line.hasPrefix("exit "), let status = Int32(line.dropFirst(5)) {
                 sections[sections.count - 1].status = status
             } else {
-                sections[sections.count - 1].lines.append(String(line))
+                sections[sections.count - 1].lines.append(
+                    Self.lasting(String(line), sections[sections.count - 1].subcommand)
+                )
             }
         }
     }

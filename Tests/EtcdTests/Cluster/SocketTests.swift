@@ -34,7 +34,7 @@ import Testing
         try await run("region limits R1 ap --entries 4 --overflow dropOldest --yes")
         try await run("replay R1 --region eu --once --exec cat")
         try await run("clock accept R1", status: 1)
-        #expect(try await run("region fail R1 us --to ap --if-epoch 1").contains(#""promoted":"ap""#))
+        #expect(try await run("region fail R1 us --to ap --force --if-epoch 1").contains(#""promoted":"ap""#))
         let state = String(decoding: try await cluster.ask(0, "GET", "/state").body, as: UTF8.self)
         #expect(state.contains(#""epoch":2,"actingPrimary":"ap""#), "\(state)")
         #expect(state.contains(#""entries":0,"accepted":10,"acknowledged":7,"drained":3"#), "\(state)")

@@ -47,6 +47,11 @@ def clear_resync(session: Session) -> None:
     session.change(region=region)
 
 
+@action(Topic.LIMITS, "holdfast region mark-resync", weight=0.3)
+def mark_resync(session: Session) -> None:
+    session.change(region=session.region())
+
+
 def _overflow_policy(session: Session, region: str) -> str:
     policy = session.dice.choice(["reject", "dropOldest", "dropOldest"])
     session.world.oracle.accounts[region].may_overflow |= policy == "dropOldest"

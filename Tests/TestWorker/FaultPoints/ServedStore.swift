@@ -47,7 +47,7 @@ enum ServedStore {
         try await controller.setLimits(QueueLimits(entriesMax: 18, overflow: .dropOldest), for: "ap")
         try await append(21, to: ["eu", "ap"], controller)
         try await controller.pause("sa", reason: "moved")
-        try await controller.demoteAndPromote("us")
+        try await controller.demoteAndPromote("us", to: "eu", force: true)
         try await controller.heartbeat("us")
     }
 
