@@ -231,7 +231,9 @@ class Upgrade:
         await member.start(self.programs.old)
         await wait_until(f"{member} stops", has_stopped)
         await member.stop()
-        check(member.failure == "unknownCommand", f"{member} has stopped with {member.failure}")
+        # A snapshot has a new feature bit if the primary has changed since the raise.
+        codes = ["unknownCommand", "formatTooNew"] if self.scenario == "snapshot" else ["unknownCommand"]
+        check(member.failure in codes, f"{member} has stopped with {member.failure}")
         await asyncio.to_thread(check_store, self.programs.tool, member.directory)
         member.takes_changes = True
 
