@@ -143,7 +143,9 @@ class OutboxTest(ProgramTest):
         for query, clock, accepted in [("", "", 0), ("", "7", 1), ("&commutes=true", "", 1)]:
             receipts = node.post(f"/append?except=us{query}", {"key": "k", "value": "v", "clock": clock}).json
             self.assertEqual([receipt["accepted"] for receipt in receipts], [accepted] * 2)
-        self.assertEqual([(row["dead"], row["needsResync"]) for row in node.get("/status").json["regions"]][-1], (1, True))
+        self.assertEqual(
+            [(row["dead"], row["needsResync"]) for row in node.get("/status").json["regions"]][-1], (1, True)
+        )
 
     def test_an_append_goes_to_the_current_regions_except_its_sender(self) -> None:
         node = self.local()

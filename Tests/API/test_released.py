@@ -31,10 +31,14 @@ CHANGED: list[tuple[str, str]] = [
     ("drain s --region eu --max 1", "drain s --region eu --limit 1"),
     ("region follow s --count 1", "region follow s --limit 1"),
     (
-        "The upgrade is not complete: of 3 members, there are reports only from r1. Nothing changed. Start the others "
-        "with the new version, and repeat this.",
-        "The version cannot be raised: only 1 of 3 members are running. Nothing was changed. Start the others, or "
-        "repeat this without the number of members.",
+        (
+            "The upgrade is not complete: of 3 members, there are reports only from r1. Nothing changed. Start the "
+            "others with the new version, and repeat this."
+        ),
+        (
+            "The version cannot be raised: only 1 of 3 members are running. Nothing was changed. Start the others, or "
+            "repeat this without the number of members."
+        ),
     ),
     # The epoch has had a lease, so a switchover checks the epoch before it proposes anything.
     (

@@ -64,7 +64,8 @@ def main() -> int:
         LIST.write_text("".join(f"{line}\n" for line in sorted(listed - expected | current)))
         return 0
     if missing := sorted(expected - current):
-        print("These are gone. If the manual shows one, its calls must still compile:", *missing, sep="\n", file=sys.stderr)
+        heading = "These are gone. If the manual shows one, its calls must still compile:"
+        print(heading, *missing, sep="\n", file=sys.stderr)
     if new := sorted(current - listed):
         print("These are new. Add them to the list with HOLDFAST_RECORD=1:", *new, sep="\n", file=sys.stderr)
     return 1 if missing or new else 0
