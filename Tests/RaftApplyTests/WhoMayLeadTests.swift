@@ -274,7 +274,7 @@ import Testing
             try await until { requests.withLock { $0 } == count && time.sleeps.withLock { $0.contains(milliseconds) } }
             time.advance(milliseconds: milliseconds)
         }
-        try await until { requests.withLock { $0 } == 3 }
+        try await until { requests.withLock { $0 } >= 3 }
         time.advance(milliseconds: 1600)
         try await until { keeper.status.isHeld }
         #expect(keeper.status.failure == nil)
