@@ -124,7 +124,8 @@ import Testing
         try await until { try await controller.statistics().allSatisfy { $0.entries == 0 } }
         #expect(try eu.effects() == ["new"])
         #expect(try await controller.deadLetters(for: "us").map(\.write.request) == ["old"])
-        #expect(await code { try await controller.readmit("us") } == .needsResync)
+        // The service may have readmitted us before its write arrived, so only the mark is certain.
+        #expect(try await controller.health().regions.filter(\.needsResync).map(\.region) == ["us"])
         try await end(running)
     }
 
