@@ -41,7 +41,11 @@ import Testing
             #expect(found.differences(from: facts) == [])
             facts = found
         }
-        try state.content.make(directory.appending("equal"))
+        if let name = state.equalFixture {
+            try Fixture(name: name).copy(to: directory.appending("equal"))
+        } else {
+            try state.content.make(directory.appending("equal"))
+        }
         // The states take turns, so that even the smallest sample uses every subcommand.
         let turn = try #require(StoreSetup.all.firstIndex { $0.testDescription == state.testDescription })
         for (number, use) in Rounds.sample(SubcommandUse.all, step: 4, offset: turn).enumerated() {

@@ -41,6 +41,10 @@ struct StoreSetup: Sendable, CustomTestStringConvertible {
     let testDescription: String
     var content = Content.worked
     let making: Making
+    /// The fixture that holds the same; nil if a store of this version does.
+    ///
+    /// This version also records the new primary's backlog, so its digest differs from that of the releases.
+    var equalFixture: String?
 
     static let onFullDisk = StoreSetup(testDescription: "on a full disk", making: .onFullDisk)
     /// The states that need no privileges.
@@ -65,7 +69,9 @@ struct StoreSetup: Sendable, CustomTestStringConvertible {
             },
         ]
         + Rounds.sample(Fixture.all.filter { $0.name.hasPrefix("release-") }, step: 3).map { fixture in
-            StoreSetup("written by \(fixture.name)") { try fixture.copy(to: $0) }
+            var state = StoreSetup("written by \(fixture.name)") { try fixture.copy(to: $0) }
+            state.equalFixture = "release-bbec1125-closed"
+            return state
         }
 
     private init(testDescription: String, making: Making) {

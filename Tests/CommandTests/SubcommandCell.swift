@@ -115,7 +115,7 @@ struct SubcommandCell {
 
     /// The results of the same command for an equal closed store.
     private func reference() throws -> Tool.Outcome {
-        let name = "\(state.content) \(use.command)"
+        let name = "\(state.equalFixture ?? "\(state.content)") \(use.command)"
         if let known = Self.references.withLock({ $0[name] }) { return known }
         var outcome = try run(equal)
         outcome.output = SubcommandUse.lasting(outcome.output)

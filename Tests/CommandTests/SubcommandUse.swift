@@ -168,8 +168,9 @@ extension SubcommandUse {
     private static let roles = [
         changes("region fail STORE eu") { facts throws(Refusal) in
             guard facts["eu role"] == "promotedSecondary, healthy" else { throw Refusal(status: 1) }
+            guard facts["sa needs a resync"] == nil else { throw Refusal(status: 1) }
             facts["eu role"] = "demotedPrimary, failed"
-            // ap comes first in the configuration, but its writes have waited for long.
+            // ap comes first in the configuration, but it needs a resync.
             facts["sa role"] = "promotedSecondary, healthy"
             facts["epoch"] = "3"
         },
