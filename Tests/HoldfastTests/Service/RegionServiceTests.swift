@@ -125,7 +125,7 @@ import Testing
         #expect(try eu.effects() == ["new"])
         #expect(try await controller.deadLetters(for: "us").map(\.write.request) == ["old"])
         // The service may have readmitted us before its write arrived, so only the mark is certain.
-        #expect(try await controller.health().regions.filter(\.needsResync).map(\.region) == ["us"])
+        #expect(await controller.health().regions.filter(\.needsResync).map(\.region) == ["us"])
         try await end(running)
     }
 
