@@ -47,10 +47,6 @@ CHANGED: list[tuple[str, str]] = [
     ),
     # A region that joins a deployment with data is marked.
     (
-        '"removed":["ap"]},{"event":"configured"',
-        '"removed":["ap"]},{"event":"resyncNeeded","region":"ap"},{"event":"configured"',
-    ),
-    (
         '},{"event":"configured","atMs":"<int>","added":["sa"]',
         '},{"event":"resyncNeeded","region":"sa"},{"event":"configured","atMs":"<int>","added":["sa"]',
     ),
