@@ -81,7 +81,7 @@ public struct LeaseRecord: Sendable, Hashable {
 
     /// The pending change of primary; nil if there is none.
     public package(set) var closing: Closing?
-    /// The number of the most recent change of primary that began with a ``Closing``; 0 before the first.
+    /// The number of the most recent change of primary that began with a ``Closing`` or overtook one; 0 before the first.
     public package(set) var closings: UInt64 = 0
     /// The longest lease duration of this epoch, in milliseconds; 0 if none is configured or has been granted.
     public package(set) var longestMilliseconds: Int64 = 0

@@ -71,6 +71,13 @@ import Testing
         #expect(try machine.closeForFailover(of: "a", .failover(to: nil, force: false), now: Self.now) == number + 1)
     }
 
+    @Test("a promotion that overtakes a pending failover takes a number of its own") func overtaken() throws {
+        var machine = try FailoverMachine.three()
+        let number = try machine.closeForFailover(of: "us", .failover(to: nil, force: false), now: at(1))
+        _ = try machine.demoteAndPromote("us", pending: [:], now: at(1))
+        #expect(machine.leases.closing == nil && machine.leases.closings == number + 1)
+    }
+
     @Test("a handover does not begin for a paused replay, for dead letters or for missing writes") func refused() throws
     {
         for queue in [QueueSummary(isPaused: true), QueueSummary(dead: 1), QueueSummary(needsResync: true)] {
