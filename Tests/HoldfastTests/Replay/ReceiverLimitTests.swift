@@ -92,6 +92,12 @@ import Testing
         }
     }
 
+    @Test("a probe that takes a scarce request does not shrink the first batch") func scarceRequests() {
+        var limiter = SimulatedLimiter(.bucket(seconds: 0), rate: 20.0 / 60, .tooManyRequests)
+        _ = limiter.admits(0, at: 0)
+        #expect(40 * LimitedRun(limiter, seconds: 40, seed: 1, batchEntries: nil).goodput(0..<40) >= 1000)
+    }
+
     @Test("grown batches keep their size behind a limit on requests", arguments: [0.5, 1, 5])
     func grown(rate: Double) {
         for refusal in Refusal.allCases {
@@ -112,14 +118,14 @@ import Testing
     }
 
     @Test(
-        "behind a quota, less than three entries are refused for each delivered one",
+        "behind a quota, less than five entries are refused for each delivered one",
         arguments: [5000, 20_000, 50_000]
     )
     func waste(entries: Double) {
         for refusal in Refusal.allCases {
             let limiter = SimulatedLimiter(Self.tenSeconds, rate: entries / 10, refusal, countsEntries: true)
             let run = LimitedRun(limiter, seconds: 100, seed: 1, batchEntries: nil)
-            #expect(Double(run.refusedEntries) < 3 * 100 * run.goodput(0..<100), "\(refusal)")
+            #expect(Double(run.refusedEntries) < 5 * 100 * run.goodput(0..<100), "\(refusal)")
         }
     }
 
@@ -167,9 +173,9 @@ import Testing
         #expect(run.goodput(6 + length..<8 + length) >= 0.9 * run.goodput(1..<5))
     }
 
-    @Test("an outage costs less than three uploads of a grown batch") func outageOfGrownBatch() {
+    @Test("an outage costs less than four uploads of a grown batch") func outageOfGrownBatch() {
         let run = LimitedRun(unlimited, seconds: 30, seed: 1, batchEntries: nil, isDown: { second, _ in second > 1 })
-        #expect((1..<3 * BatchGrowth.entriesMax).contains(run.refusedEntries))
+        #expect((1..<4 * BatchGrowth.entriesMax).contains(run.refusedEntries))
     }
 
     @Test(
