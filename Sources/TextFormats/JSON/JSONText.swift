@@ -88,6 +88,13 @@ extension [UInt8] {
                     output.append(UInt8(ascii: "0"))
                     output.append(hexadecimalDigit(byte >> 4))
                     output.append(hexadecimalDigit(byte & 15))
+                // Many readers end a line at U+2028 and U+2029, which are 0xE2 0x80 0xA8 and 0xE2 0x80 0xA9 in UTF-8.
+                case 0xE2 where isSeparator(text, at: index):
+                    output.append(escape: UInt8(ascii: "u"))
+                    for digit in [2, 0, 2, text[index + 2] & 15] { output.append(hexadecimalDigit(digit)) }
+                case 0x80 where isSeparator(text, at: index - 1),
+                    0xA8...0xA9 where isSeparator(text, at: index - 2):
+                    break
                 default: output.append(byte)
                 }
             }
@@ -102,6 +109,12 @@ extension OutputSpan where Element == UInt8 {
         append(UInt8(ascii: "\\"))
         append(byte)
     }
+}
+
+/// Whether U+2028 or U+2029 begins at `index`.
+private func isSeparator(_ text: Span<UInt8>, at index: Int) -> Bool {
+    index >= 0 && index + 2 < text.count && text[index] == 0xE2 && text[index + 1] == 0x80
+        && text[index + 2] & 0xFE == 0xA8
 }
 
 /// Whether all bytes are printable ASCII without quotes and backslashes.
