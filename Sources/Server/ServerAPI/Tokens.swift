@@ -44,6 +44,10 @@ package struct Tokens: Sendable {
                 )
                 continue
             }
+            if let fault = TextFile.decoration(of: words[1]) {
+                faults.append("the token in line \(number) has \(fault)")
+                continue
+            }
             all.append((role, token, name))
         }
         guard !all.isEmpty else { return (nil, faults.first ?? "it has no token; add 'operate TOKEN'") }

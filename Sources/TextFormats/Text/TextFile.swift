@@ -72,3 +72,19 @@ package struct TextFile: Sendable, Hashable {
     /// The content without indentation, blank lines and comments, because a PEM parser accepts no indentation.
     package var pem: [UInt8] { lines.flatMap { Array($0.text.utf8) + [UInt8(ascii: "\n")] } }
 }
+
+extension TextFile {
+    /// Names the quotes or the comment that a credential would silently include, with the remedy; nil if it has none.
+    package static func decoration(of value: some StringProtocol) -> String? {
+        let words = value.split(whereSeparator: \.isWhitespace)
+        if words.dropFirst().contains(where: { $0.hasPrefix("#") }) {
+            return "a trailing comment, which would become part of it. Put the comment on a line of its own"
+        }
+        let quotes = "\"'“”‘’"
+        // The quotes can enclose the whole value, or the token after a scheme such as Bearer.
+        guard value.last.map(quotes.contains) == true,
+            words.prefix(2).contains(where: { $0.first.map(quotes.contains) == true })
+        else { return nil }
+        return "quotes, which would become part of it. Remove them"
+    }
+}
