@@ -48,5 +48,6 @@ class _Handler(http.server.BaseHTTPRequestHandler):
                 connection.request("POST", self.path, body, dict(self.headers))
                 response = connection.getresponse()
                 self.server.statuses.add((port, response.status))
-                return response.status, {"Content-Type": response.getheader("Content-Type", "")}, response.read()
+                own = {name: value for name, value in response.getheaders() if name.lower().startswith("holdfast-")}
+                return response.status, own | {"Content-Type": response.getheader("Content-Type", "")}, response.read()
         return 503, {}, b""

@@ -1,6 +1,7 @@
 """A node can deliver to the /append of another queue, but never in a circle, which would delete the writes."""
 
 import itertools
+import json
 import os
 from unittest import mock
 
@@ -42,6 +43,29 @@ class ForwardingTest(ProgramTest):
                 keys = [key for key, _ in receiver.received]
                 self.assertEqual([key for key, _ in itertools.groupby(keys)], [f"k{n}" for n in range(1, 6)])
 
+    def test_the_boundaries_of_appends_pass_through_nodes_exports_and_dumps(self) -> None:
+        def ends(store: str) -> list[str]:
+            lines = tool("records", store, "--region", "eu", "--format", "jsonl").stdout.splitlines()
+            return [entry["key"] for entry in map(json.loads, lines) if not entry.get("continues")]
+
+        hub, (edge, proxy) = self.configured(self.local(name="hub")), self.forwarder("edge")
+        proxy.upstream = hub.port
+        edge.post("/replay?region=eu", {"receipts": "required"})
+        edge.post("/append?region=eu", writes(range(1, 4)))
+        until(lambda: hub.queue("eu")["entries"] == 3)
+        lines = [{"key": f"k{n}", "value": "v"} | ({"continues": True} if n == 5 else {}) for n in range(4, 8)]
+        edge.post("/append?region=eu", lines)
+        until(lambda: hub.queue("eu")["entries"] == 7 and edge.queue("eu")["entries"] == 0)
+        self.assertEqual(len(hub.get("/batches?region=eu&max=5").text.splitlines()), 4)
+        dump, export, loaded, fresh = (self.directory / name for name in ("dump", "export", "loaded", "fresh"))
+        dump.write_text(tool("dump", hub.url).stdout)
+        tool("load", str(loaded), str(dump)).check_returncode()
+        export.write_text(tool("records", hub.url, "--region", "eu", "--format", "jsonl", "--values", "base64").stdout)
+        tool("init", str(fresh), "--local", "us", "--regions", "us,eu").check_returncode()
+        tool("append", str(fresh), str(export), "--region", "eu", "--batch", "2").check_returncode()
+        for store in hub.url, str(loaded), str(fresh):
+            self.assertEqual(ends(store), ["k3", "k4", "k6", "k7"])
+
     def test_moved_writes_do_not_return_as_duplicates(self) -> None:
         hub, (edge, proxy) = self.configured(self.local(name="hub")), self.forwarder("edge")
         proxy.upstream = hub.port
@@ -51,7 +75,9 @@ class ForwardingTest(ProgramTest):
         self.assert_keeps_writes(edge, "loop")
         # A forwarder that does not send Holdfast-Via is recognised by the positions in its batch.
         self.assertEqual(hub.ask("POST", "/append?region=eu", export).status, 508)
-        tool("move", edge.url, "--region", "eu", "--to-store", hub.url, "--as-new", "--yes").check_returncode()
+        tool(
+            "move", edge.url, "--region", "eu", "--to-store", hub.url, "--as-new", "--force", "--yes"
+        ).check_returncode()
         self.assertEqual((hub.queue("eu")["entries"], edge.queue("eu")["entries"]), (5, 0))
 
     def test_a_loop_that_closes_after_its_nodes_were_checked_loses_nothing(self) -> None:

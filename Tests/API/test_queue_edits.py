@@ -89,14 +89,14 @@ class MoveTest(EditTest):
                 self.assertEqual(must(*move, "--drop-replaced")["dropped"], 1)
                 self.assertEqual((queued(store), queued(store, "ap")), ([], [3, 2]))
 
-    def test_delivered_writes_that_cannot_be_compared_cause_a_warning(self) -> None:
+    def test_delivered_writes_that_cannot_be_compared_stop_a_move(self) -> None:
         store = self.store("store", writes([1]))
         move = ["move", store, *EU, "--to-region", "ap", "--yes"]
         self.assertNotIn("orderWarning", must(*move))
         append(store, writes([2], "k"))
         append(store, writes([3], "k"), "ap")
         must("ack", store, "--region", "ap", "--through", 2)
-        self.assertIn("orderWarning", must(*move))
+        self.assertEqual((refusal(*move)["code"], queued(store)), ("orderUnknown", [2]))
 
     def test_a_move_passes_through_a_small_limit(self) -> None:
         source, receiver = self.store("source", writes(range(1, 41))), self.receiver()
@@ -126,17 +126,18 @@ class RetryTest(EditTest):
 
     def test_a_letter_that_was_parked_again_does_not_overtake_a_newer_one(self) -> None:
         store = self.store("store", writes([1, 2], "k"))
+        must("region", "replay", store, *EU, "--exhausted", "park")
         must("park", store, *EU, "--all", "--yes")
         must("dlq", "retry", store, *EU, "--position", 1)
         must("park", store, *EU, "--all", "--yes")
         self.assertEqual(refusal("dlq", "retry", store, *EU, "--all")["positions"], [3])
 
-    def test_the_route_warns_of_delivered_writes(self) -> None:
+    def test_the_route_refuses_a_letter_that_a_delivered_write_may_have_replaced(self) -> None:
         self.store("local", writes([1, 2], "k") + writes([3, 4]))
         node = self.local()
         node.post("/remove?region=eu&position=1&position=4&park=true")
         node.post("/acknowledge?region=eu&through=2")
-        self.assertIn("orderWarning", node.post("/dlq/retry?region=eu&position=1").json)
+        self.assertEqual(node.ask("POST", "/dlq/retry?region=eu&position=1").json["error"]["code"], "orderUnknown")
         self.assertNotIn("orderWarning", node.post("/dlq/retry?region=eu&position=4").json)
 
 

@@ -50,6 +50,23 @@ CHANGED: list[tuple[str, str]] = [
         '},{"event":"configured","atMs":"<int>","added":["sa"]',
         '},{"event":"resyncNeeded","region":"sa"},{"event":"configured","atMs":"<int>","added":["sa"]',
     ),
+    (
+        '},{"event":"configured","atMs":"<int>","added":["ap"]',
+        '},{"event":"resyncNeeded","region":"ap"},{"event":"configured","atMs":"<int>","added":["ap"]',
+    ),
+    # There is a new setting, and a new request.
+    ("backoffBaseMs, backoffMaxMs.", "backoffBaseMs, backoffMaxMs, receipts."),
+    ("'lead', 'append', 'wal-start'", "'lead', 'append', 'sync', 'wal-start'"),
+    # Dead letters hold back their keys by default. Under the policy 'park', a retry needs --force.
+    ("in their order, as 'parkKey' does, park", "in their order, park"),
+    ("dlq retry s --region eu --position 3", "dlq retry s --region eu --position 3 --force"),
+    (
+        (
+            ',"orderWarning":"2 later writes have already left the queue. If any had the same key as a retried dead '
+            "letter, the older value will overwrite it in 'eu', unless the receiver compares times or clocks.\""
+        ),
+        "",
+    ),
     # The write of a region that is not the primary is set aside.
     (
         '[{"region":"us","accepted":1,"first":1,"duplicates":[],"dropped":0},{"region":"ap","accepted":1,"first":7',
@@ -129,7 +146,7 @@ get s --region eu --position 9 | ack s --region eu --through 1 | ack s --region 
 drain s --region eu --limit 1 | snapshot s | digest s | diff s s
 region replay s eu --attempts-max 1 --exhausted park --batch-entries 1 | region replay s eu --rate 0
 replay s --region eu --once --exec "grep -qv k[34]" | dlq list s | dlq show s --region eu --position 3
-dlq export s --region eu | dlq retry s --region eu --position 9 | dlq retry s --region eu --position 3
+dlq export s --region eu | dlq retry s --region eu --position 9 | dlq retry s --region eu --position 3 --force
 dlq drop s --region eu --position 4 | dlq drop s --region eu --position 4 --yes | lost s | region limits s
 region limits s ap --entries 2 --overflow dropOldest | region limits s ap --entries 6 | append s --region ap @8
 region status s | region plan s | region pause s eu --reason moved | region resume s eu | region clear-resync s eu

@@ -55,11 +55,12 @@ class OrderTest(EditTest):
         store = self.store("store", puts("k=old", origin="us"))
         append(store, puts("k=middle", origin="eu"))
         append(store, puts("k=new"))
+        must("region", "replay", store, *EU, "--exhausted", "park")
         must("park", store, *EU, "--all", "--yes")
         must("dlq", "retry", store, *EU, "--position", 2)
         must("backup", store, "--to", backup := self.directory / "backup")
         must("restore", backup, "--to", store := self.directory / "restored", "--yes")
-        must("dlq", "retry", store, *EU, "--position", 3)
+        must("dlq", "retry", store, *EU, "--position", 3, "--force")
         self.assertEqual(must("dlq", "retry", store, *EU, "--all", "--drop-replaced")["dropped"], 1)
         self.assertEqual(values(store), "middle new")
 
@@ -125,7 +126,7 @@ class OrderTest(EditTest):
 
     def test_forwarded_writes_can_be_moved_and_retried_in_their_order(self) -> None:
         hub, target = self.store("hub", puts("k=1")), self.store("target")
-        append(hub, tool("drain", self.store("edge", puts("k=2", "k=3")), *EU).stdout)
+        must("append", hub, *EU, "--force", stdin=tool("drain", self.store("edge", puts("k=2", "k=3")), *EU).stdout)
         for through in 2, 3:
             must("move", hub, *EU, "--to-store", target, "--through", through, "--yes")
         must("park", target, *EU, "--all", "--yes")
@@ -140,10 +141,12 @@ class OrderTest(EditTest):
         outcomes = [tool("append", target, *EU, "--as-new", stdin=lines).returncode for lines in (new, old)]
         self.assertEqual((outcomes, values(target)), ([0, 1], "new"))
 
-    def test_append_as_new_warns_of_dropped_writes_that_may_have_been_in_flight(self) -> None:
+    def test_append_as_new_is_refused_after_dropped_writes_that_may_have_been_in_flight(self) -> None:
         store, exported = self.store("store", puts("k=new")), tool("drain", self.store("other", puts("k=old")), *EU)
         must("drop", store, *EU, "--all", "--yes")
-        self.assertIn("orderWarning", must("append", store, *EU, "--as-new", stdin=exported.stdout)[0])
+        self.assertEqual(
+            (tool("append", store, *EU, "--as-new", stdin=exported.stdout).returncode, values(store)), (1, "")
+        )
 
     def test_a_second_export_of_an_old_write_does_not_make_it_newer(self) -> None:
         store = self.store("store", puts("k=old", "k=new"))
@@ -158,12 +161,12 @@ class OrderTest(EditTest):
         must("park", store, *EU, "--position", 2, "--yes")
         self.assertEqual(refusal("dlq", "retry", store, *EU, "--all")["code"], "orderUnknown")
 
-    def test_a_retry_warns_of_the_writes_that_a_restore_has_hidden(self) -> None:
+    def test_a_retry_is_refused_because_a_restore_may_have_hidden_writes(self) -> None:
         store = self.store("store", puts("k=old"))
         must("park", store, *EU, "--all", "--yes")
         must("restore", store, "--to", restored := self.directory / "restored", "--yes")
         self.assertNotIn("orderWarning", must("dlq", "retry", store, *EU, "--all"))
-        self.assertIn("orderWarning", must("dlq", "retry", restored, *EU, "--all"))
+        self.assertEqual(refusal("dlq", "retry", restored, *EU, "--all")["code"], "orderUnknown")
 
 
 class ProgressTest(EditTest):
@@ -231,7 +234,7 @@ class RollbackTest(EditTest):
         copy = shutil.copytree(edge, self.directory / "copy")
         for value in "early", "late":
             append(edge, puts(f"k={value}"))
-            must("move", edge, *EU, "--to-store", hub, "--as-new", "--yes")
+            must("move", edge, *EU, "--to-store", hub, "--as-new", "--force", "--yes")
             self.assertEqual(values(hub), f"1 {value}")
             tool("drain", hub, *EU).check_returncode()
             roll_back(edge, copy)

@@ -75,9 +75,9 @@ import Testing
         // One position has a dead letter and the other has none: nothing changes.
         #expect(try store.run("dlq retry", "--region", "eu", "--position", "7", "--position", "8").status == 66)
         #expect(try positions(store) == [7, 21])
-        let outcome = try store.run("dlq retry", "--region", "eu", "--position", "7")
-        #expect(outcome.output.hasPrefix(#"{"region":"eu","retried":1,"dead":1,"orderWarning":"#))
-        #expect(try store.run("dlq retry", "--region", "eu", "--key", "k21").status == 0)
+        let outcome = try store.run("dlq retry", "--region", "eu", "--position", "7", "--force")
+        #expect(outcome.output.hasPrefix(#"{"region":"eu","retried":1,"dead":1}"#))
+        #expect(try store.run("dlq retry", "--region", "eu", "--key", "k21", "--force").status == 0)
         #expect(try positions(store) == [])
         #expect(try receiver.run("cat > received", "--once").status == 0)
         #expect(try receiver.sequences() == [7, 21])

@@ -49,12 +49,13 @@ import Testing
     @Test("doctor reports a region that refuses its first write, with the number of attempts") func refusing() throws {
         let receiver = try CommandReceiver(1...5)
         try receiver.store.run("region replay", "eu", "--attempts-max", "3", "--exhausted", "halt")
-        #expect(try receiver.run("exit 1", "--once").status == 1)
+        #expect(try receiver.run("echo 'schema 7 is unknown' >&2; exit 1", "--once").status == 1)
         // A paused replay says why. After a resume, the count of the refused write is left.
         #expect(try #require(try findings(receiver.store, "region eu").first).message.contains("is paused"))
         try receiver.store.run("region resume", "eu")
         let found = try #require(try findings(receiver.store, "region eu").first)
-        #expect(found.message == "The region has rejected the write at position 1 3 times, and 5 entries wait.")
+        #expect(found.message.hasPrefix("The region has rejected the batch at position 1 3 times, and 5 entries wait."))
+        #expect(found.message.contains("The last error: schema 7 is unknown"))
         #expect(found.action.contains("holdfast region replay \(receiver.store.path) --region eu --attempts-max 5"))
     }
 

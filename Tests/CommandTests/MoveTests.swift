@@ -29,7 +29,7 @@ import Testing
         let refused = try store.run("move", "--region", "ap", "--to-region", "eu", "--yes")
         #expect(refused.status == 1 && refused.errorOutput.contains("--as-new"), "\(refused.errorOutput)")
         #expect(try keys(store, "ap") == ["k1", "k2", "k3"])
-        try store.run("move", "--region", "ap", "--to-region", "eu", "--as-new", "--yes")
+        try store.run("move", "--region", "ap", "--to-region", "eu", "--as-new", "--force", "--yes")
         #expect(try keys(store, "ap") == [] && keys(store, "eu") == ["k1", "k2", "k3"])
     }
 

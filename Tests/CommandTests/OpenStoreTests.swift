@@ -14,7 +14,7 @@ import Testing
         ("region limits STORE eu --entries 2 --overflow dropOldest", nil),
         ("region limits STORE --total-entries 900", nil),
         ("region limits STORE eu --entries 2 --overflow dropOldest --yes", nil), ("drain STORE --region sa", nil),
-        ("dlq retry STORE --region eu --all", nil), ("dlq drop STORE --region eu --key k9 --yes", nil),
+        ("dlq retry STORE --region eu --all --force", nil), ("dlq drop STORE --region eu --key k9 --yes", nil),
         ("append STORE --region eu --region ap --print-acks --batch 2", ToolStore.lines(1...3)),
         ("append STORE --region eu", ToolStore.lines(1...1) + ToolStore.lines(1...1).replacing("v1", with: "other")),
         ("append STORE --region eu --if-epoch 1", #"{"keyHex":"ff0a","kind":"delete"}"#),

@@ -30,6 +30,26 @@ import Testing
             .flatMap { keys(in: try String(contentsOfFile: store.directory.appending($0), encoding: .utf8)) }
     }
 
+    @Test("an append whose end is missing or malformed is not queued", arguments: ["", #"{"key":"#])
+    func unfinished(end: String) async throws {
+        let input = #"{"key":"k1","value":"v","continues":true}"# + "\n\(end)"
+        let outcome = try await shell("echo '\(input)' | holdfast append $S --region eu --skip-malformed")
+        #expect(try outcome.status == 65 && queued("eu").isEmpty && saved() == [1])
+    }
+
+    @Test("an export cannot follow writes that were drained, but a delivery can") func afterDrain() async throws {
+        try store.run("append", "--region", "eu", input: ToolStore.lines(1...3))
+        try store.run("append", "--region", "ap", input: ToolStore.lines(4...4))
+        try store.run("drain", "--region", "ap")
+        let refusal = try await shell(
+            "holdfast records $S --region eu --values base64 | holdfast append $S --region ap"
+        )
+        #expect(try refusal.errorOutput.contains("--force") && queued("ap").isEmpty)
+        #expect(!refusal.errorOutput.contains("holdfast append"))
+        _ = try await shell("holdfast replay $S --region eu --once --exec 'holdfast append $S --region ap'")
+        #expect(try queued("ap") == [1, 2, 3])
+    }
+
     @Test(
         "each drained write is queued or saved, whatever makes the append behind a filter fail",
         arguments: Rounds.allInCI([
@@ -70,7 +90,10 @@ import Testing
         )
         let wanted = (1...300).filter { $0 != 7 }
         #expect(try (outcome.status, saved()) == (1, wanted), "\(outcome.errorOutput)")
-        #expect(try await shell(String(try #require(outcome.errorOutput.split(separator: "\n").last))).status == 0)
+        // One drained write has not returned, and could be a newer one that the region has received.
+        let advised = String(try #require(outcome.errorOutput.split(separator: "\n").last))
+        #expect(try await shell(advised).errorOutput.contains("add --force") && queued("eu") == [])
+        #expect(try await shell(advised + " --force").status == 0)
         #expect(try queued("eu") == wanted)
     }
 

@@ -19,7 +19,7 @@ import Testing
         let outcome = try refusing(receiver)
         #expect(outcome.status == 1)
         for words in [
-            "refused 4 different writes in a row", "token expired", "holdfast dlq retry", "holdfast region resume",
+            "refused 4 different writes in a row", "holdfast dlq retry", "holdfast region resume",
         ] {
             #expect(outcome.errorOutput.contains(words), "\(outcome.errorOutput)")
         }

@@ -195,8 +195,8 @@ import Testing
         #expect(
             try store.run("region replay", "eu").output
                 == #"{"region":"eu","batchEntries":10,"batchBytes":1048576,"rate":null,"bytesRate":10000000,"#
-                + #""timeoutMs":10000,"attemptsMax":5,"exhausted":"parkKey","backoffBaseMs":50,"backoffMaxMs":60000}"#
-                + "\n"
+                + #""timeoutMs":10000,"attemptsMax":5,"exhausted":"parkKey","backoffBaseMs":50,"backoffMaxMs":60000,"#
+                + #""receipts":"auto"}"# + "\n"
         )
         #expect(try store.run("region replay", "eu", "--attempts-max", "none").output.contains(#""attemptsMax":null"#))
         #expect(try store.run("region replay", "eu", "--format", "table").output.contains("unlimited"))

@@ -82,16 +82,16 @@ import Testing
         #expect(dropped.output == #"{"region":"eu","retried":3,"dropped":1,"dead":0}"# + "\n")
     }
 
-    @Test("a retry says that later writes have left the queue, since they may have had the same key")
+    @Test("a retry is refused if later writes have left the queue, since they may have had the same key")
     func delivered() throws {
         let receiver = try broken(["a", "b", "c", "d", "a", "e"])
         let store = receiver.store
         try store.run("region resume", "eu")
         #expect(try receiver.run("cat > /dev/null", "--once").status == 0)
         let retried = try store.run("dlq retry", "--region", "eu", "--all")
-        #expect(retried.status == 0)
-        #expect(retried.errorOutput.contains("2 later writes have already left the queue"), "\(retried.errorOutput)")
-        #expect(retried.errorOutput.contains("will overwrite it in 'eu'"), "\(retried.errorOutput)")
+        #expect(retried.status == 1)
+        #expect(retried.errorOutput.contains("which 'eu' may have received already"), "\(retried.errorOutput)")
+        #expect(try store.run("dlq retry", "--region", "eu", "--all", "--force").status == 0)
         // Here, nothing has left the queue.
         let other = try broken(["a", "b", "c", "d", "e"]).store.run("dlq retry", "--region", "eu", "--all")
         #expect(other.errorOutput.isEmpty, "\(other.errorOutput)")

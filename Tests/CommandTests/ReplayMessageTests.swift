@@ -146,7 +146,7 @@ import Testing
         let error = try #require(try told(outcome).last?["error"] as? [String: Any])
         #expect(error["code"] as? String == "gaveUp")
         let failure = try #require((error["summary"] as? [String: Any])?["lastFailure"] as? [String: Any])
-        #expect((failure["reason"] as? String)?.contains("no route") == true)
+        #expect(failure["reason"] as? String == "the command ended with exit 75")
         #expect(failure["first"] as? Int == 1)
         #expect(try receiver.store.statistics("eu")["entries"] as? Int == 20)
         #expect(try receiver.run("true", "--once", "--give-up-after", "1h").status == 0)
@@ -161,11 +161,11 @@ import Testing
         let failures = outcome.errorOutput.split(separator: "\n").filter { $0.contains("unavailable after") }
         #expect(failures.count == 6, "\(outcome.errorOutput)")
         #expect(failures.first?.contains("eu 1-5: unavailable after ") == true)
-        #expect(failures.first?.contains(": run 1 (failure 1;") == true)
+        #expect(failures.first?.contains(" exit 75 (failure 1;") == true)
         #expect(failures.last?.contains("(failure 32;") == true)
         let summary = try #require(outcome.errorOutput.split(separator: "\n").last)
         #expect(summary.contains("Could not be reached: 40 times. The last failure: positions 1-"))
-        #expect(summary.contains(": run 40."))
+        #expect(summary.contains(" exit 75.") && !outcome.errorOutput.contains("run 1"))
     }
 
     @Test("replay waits while a region is paused, and says so once; with --once it fails") func paused() throws {

@@ -49,6 +49,7 @@ import Testing
         #expect(try run("records").lines.count == count)
         #expect(try object(run("stats").lines[0])?["entries"] as? Int == count)
         #expect(try (object(run("drop").output)?["plan"] as? [String: Any])?["entries"] as? Int == count)
+        try store.run("region replay", "eu", "--exhausted", "park")
         try store.run("park", "--region", "eu", "--all", "--yes")
         #expect(try run("dlq list").lines.count == count)
         #expect(try object(run("dlq retry --force").output)?["retried"] as? Int == count)

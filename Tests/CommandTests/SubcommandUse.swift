@@ -153,7 +153,7 @@ extension SubcommandUse {
     ]
 
     private static let letters = [
-        changes("dlq retry STORE --region eu --position 7", needsRoom: true) { facts throws(Refusal) in
+        changes("dlq retry STORE --region eu --position 7 --force", needsRoom: true) { facts throws(Refusal) in
             guard let letter = facts["eu dead 7"] else { throw Refusal(status: 66) }
             facts["eu dead 7"] = nil
             facts["eu entry 23"] = letter

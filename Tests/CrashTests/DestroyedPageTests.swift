@@ -122,7 +122,7 @@ private struct Subject {
                     delivered += batch.entries.map(\.write.identity)
                     try await batch.acknowledge()
                 }
-            } while try await controller.retryDeadLetters(region) > 0
+            } while try await controller.retryDeadLetters(region, force: true) > 0
             let isInOrder = delivered == queue.entries.map(\.write.identity) + queue.deadLetters.map(\.write.identity)
             #expect(isInOrder && Set(delivered).count == delivered.count, comment)
         }

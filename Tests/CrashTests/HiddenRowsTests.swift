@@ -158,7 +158,9 @@ import Testing
         let handle = try FileHandle(forUpdating: URL(fileURLWithPath: path + "/data.mdb"))
         try handle.seek(toOffset: root * 4096 + UInt64(node + 8))
         try handle.write(contentsOf: Data([0x80]))
-        let error = await #expect(throws: HoldfastError.self) { try await controller.retryDeadLetters("eu") }
+        let error = await #expect(throws: HoldfastError.self) {
+            try await controller.retryDeadLetters("eu", force: true)
+        }
         #expect(error?.code == .damaged, "\(String(describing: error))")
         await controller.close()
     }

@@ -115,7 +115,7 @@ private struct LargeStore {
         try store.make("last", by: "recover", path("compacted"), "--to", path("last"))
 
         let all: [UInt64?] = store.queued + store.parked
-        try store.finish(["dlq", "retry", path("last"), "--region", "eu", "--all"]) { store in
+        try store.finish(["dlq", "retry", path("last"), "--region", "eu", "--all", "--force"]) { store in
             let (queued, parked) = try store.content("last")
             try #require(queued.count + parked.count == all.count && Set(queued + parked) == Set(all))
         }
@@ -127,7 +127,7 @@ private struct LargeStore {
         let refusal = try Tool.run(move + ["--format", "json"])
         #expect(refusal.errorOutput.contains("identityBelowFloor") && refusal.errorOutput.contains("--as-new"))
         #expect(try store.content("target").queued.isEmpty)
-        try store.finish(move + ["--as-new"]) { store in
+        try store.finish(move + ["--as-new", "--force"]) { store in
             try #require(Set(try store.content("last").queued + store.content("target").queued).count == all.count)
         }
         let (left, arrived) = (try store.content("last"), try store.content("target"))

@@ -101,7 +101,7 @@ struct VariedStore {
             try await controller.append(writes(20), to: region)
             for action in [.park, .drop, .move, .park] as [Removal.Action] { try await remove(action, from: region) }
             let letters = try await controller.deadLetters(for: region).map(\.position).shuffled(using: &random)
-            try await controller.retryDeadLetters(region, .positions(Set(letters.prefix(5))))
+            try await controller.retryDeadLetters(region, .positions(Set(letters.prefix(5))), force: true)
             try await controller.dropDeadLetters(region, .positions(Set(letters.suffix(5))))
             try await remove(.park, from: region)
         }
@@ -156,7 +156,7 @@ struct VariedStore {
             reason: "rejected"
         )
         _ = try await controller.commit(.park(region, rejected))
-        try await controller.retryDeadLetters(region, .positions([head]))
+        try await controller.retryDeadLetters(region, .positions([head]), force: true)
     }
 
     private mutating func writeAhead() async throws {

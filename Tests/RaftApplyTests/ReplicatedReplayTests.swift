@@ -109,7 +109,7 @@ private final class Receiver: Sendable {
         #expect(try await controller.dropDeadLetters("eu", .positions(Set(1...40_000).subtracting([33]))) == 1)
         // Each step has a command of its own, so none may name all positions.
         #expect(replicas.log.entries.allSatisfy { $0.command.count < 150_000 })
-        #expect(try await controller.retryDeadLetters("eu") == 1)
+        #expect(try await controller.retryDeadLetters("eu", force: true) == 1)
         // It is refused again, at its new position.
         try await until { try await controller.deadLetters(for: "eu").map(\.position) == [61] }
         #expect(try await replicas.haveOneState)

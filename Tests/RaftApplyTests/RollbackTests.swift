@@ -187,12 +187,11 @@ import Testing
         _ = try await controller.commit(.remove(.drop, [8], of: "eu", queue: queue))
         try await controller.dropDeadLetters("eu", .positions([6]))
         // Writes 3 and 10 have the same key, so the retried one is older than that dead letter, despite its position.
-        try await controller.retryDeadLetters("eu", .positions([3]))
+        try await controller.retryDeadLetters("eu", .positions([3]), force: true)
         func records() async throws -> [String] {
             let (entries, letters) = (try await cluster.entries, try await controller.deadLetters(for: "eu"))
             let offset = entries[0].position - 4
             #expect(try await controller.replacedDeadLetters("eu") == [5 + offset])
-            #expect(try await controller.undecidedDeadLetters("eu").isEmpty)
             let stored = try await controller.replica.stateMachine.store.read { (view) throws(HoldfastError) in
                 guard let row = try view.regionRow("eu") else { throw .unknownRegion("eu") }
                 var lines = view.retainedChanges().removals.map { "\($0.intent.positions.upperBound &- offset)" }
@@ -205,8 +204,11 @@ import Testing
                 + (entries + letters.map(\.entry)).map { "\($0.position &- offset) \($0.write) \($0.enqueuedAt)" }
         }
         let before = try await records()
+        #expect(try await controller.undecidedDeadLetters("eu").isEmpty)
         try cluster.restore(try cluster.copy(try cluster.backUp()))
         #expect(try await records() == before)
+        // The region may have received a newer write that the backup lacks.
+        #expect(try await controller.undecidedDeadLetters("eu").count == 1)
         #expect(try await controller.drain("eu").entries.map(\.write.sequence) == [4, 7, 9, 11, 12, 3])
         #expect(try await cluster.end())
     }

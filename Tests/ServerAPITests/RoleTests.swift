@@ -31,7 +31,7 @@ import Testing
     @Test("each operation of /control and /link refuses every role below its own") func operations() async throws {
         let node = try await LocalAPI()
         let (reads, writes) = (
-            ["hello", "look", "health", "lead"],
+            ["hello", "look", "health", "lead", "sync"],
             ["append", "ack", "heartbeat", "responded", "lease", "wal-start", "wal-append"]
         )
         for (kind, operation) in ControlOperation.all {
@@ -43,7 +43,10 @@ import Testing
                 #expect(status == (operation.role == nil ? 400 : role < needed ? 403 : 200), "\(kind) as \(role)")
             }
             let linked = await node.ask("POST", "/link", message, as: .token(.write, name: nil)).text
-            #expect(needed == .write || kind == "lead" || linked.contains("a link takes only"), "\(kind): \(linked)")
+            #expect(
+                needed == .write || ["lead", "sync"].contains(kind) || linked.contains("a link takes only"),
+                "\(kind): \(linked)"
+            )
         }
         await node.backend.close()
     }

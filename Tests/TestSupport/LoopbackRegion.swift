@@ -39,6 +39,11 @@ public final class LoopbackRegion {
     /// Opens the path `/gate`, which answers 502 until then.
     public func open() throws { try Data().write(to: URL(fileURLWithPath: "\(directory)/open")) }
 
+    /// Sets the response of the path `/scripted`: a JSON object with `status`, `text` and headers.
+    public func respond(_ json: String) throws {
+        try Data(json.utf8).write(to: URL(fileURLWithPath: "\(directory)/response"), options: .atomic)
+    }
+
     /// The sequences of the writes that it has accepted, in order.
     public func sequences() throws -> [Int] { try lines("received").compactMap { $0["sequence"] as? Int } }
 

@@ -81,7 +81,13 @@ package final class RegionDatabase: Sendable {
 
 extension RegionDatabase: ReplayTarget {
     /// Applies a batch.
-    package func send(_ batch: ReplayBatch) async throws { try await apply(batch.entries.map(\.write)) }
+    package func send(_ batch: ReplayBatch) async throws {
+        try await transaction(receiver) { query in
+            try ReceivedBatch(batch).apply(query: query) { new in
+                for write in new { _ = try query("INSERT INTO effects VALUES ('\(write.valueText)')") }
+            }
+        }
+    }
 
     /// Applies the writes of other regions.
     package func apply(_ writes: [OutstandingWrite]) async throws {

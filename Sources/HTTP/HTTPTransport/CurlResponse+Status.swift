@@ -4,8 +4,15 @@ internal import HoldfastCurl
 internal import HoldfastTextFormats
 
 extension CurlResponse {
+    static let excerptBytes = 500
+
     /// The beginning of the body, to quote in an error message.
-    var excerpt: String { text(bytesMax: 500) }
+    var excerpt: String { text(bytesMax: Self.excerptBytes) }
+
+    /// Whether the receiver says that it lacks the write which the request has named.
+    func reportsMissing(_ confirmed: WriteIdentity?) -> Bool {
+        confirmed != nil && headers[DeliveryHeader.missing.lowercased()] == confirmed?.text
+    }
 
     /// The body, without the line break that many servers add.
     func text(bytesMax: Int = .max) -> String {
@@ -13,6 +20,13 @@ extension CurlResponse {
     }
 
     var isWebPage: Bool { headers["content-type"]?.lowercased().contains("html") ?? false }
+
+    /// Whether the status is a success, but the body is a web page, such as that of a proxy during maintenance.
+    ///
+    /// The type alone does not tell, because many frameworks give it to every text.
+    var isPageInsteadOfReceiver: Bool {
+        (200..<300).contains(status) && isWebPage && excerpt.drop { $0 == "\u{FEFF}" || $0.isWhitespace }.first == "<"
+    }
 
     /// Whether the status is one that a load balancer, gateway or CDN returns when its upstream server is unavailable.
     ///
@@ -77,17 +91,17 @@ extension RegionUnavailable {
     /// Creates the error for a response with a temporary error.
     init(_ description: String, _ response: CurlResponse) {
         // A 429 signals overload even without `Retry-After`.
-        let wait = response.retryAfterMilliseconds ?? (response.status == 429 ? 0 : nil)
-        self.init(description, retryAfterMilliseconds: wait)
+        self.init(own: description)
+        retryAfterMilliseconds = response.retryAfterMilliseconds ?? (response.status == 429 ? 0 : nil)
         mayBeLimit = response.status == 503
     }
 
     /// Creates the error for a request that got no response.
     init(_ error: CurlError, from address: String, hidingHost: Bool = false) {
         let reason = hidingHost ? error.generalReason ?? error.reason : error.reason
-        self.init("\(address) did not respond: \(reason)", isUnreachable: !error.isSent)
+        self.init(own: "\(address) did not respond: \(reason)", isUnreachable: !error.isSent)
     }
 
     /// Creates the error for a request that was not sent, because a file of headers or certificates is invalid.
-    init(_ fault: TextFile.Fault) { self.init(fault.description, isUnreachable: true) }
+    init(_ fault: TextFile.Fault) { self.init(own: fault.description, isUnreachable: true) }
 }

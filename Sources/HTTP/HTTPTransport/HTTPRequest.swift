@@ -18,11 +18,11 @@ extension CurlRequest {
         tls: HTTPClientTLS,
         body: [UInt8]?
     ) throws {
-        if let fault = url.postFault { throw ReplayMisdirected("\(url.shown) cannot be posted to: \(fault).") }
+        if let fault = url.postFault { throw ReplayMisdirected(own: "\(url.shown) cannot be posted to: \(fault).") }
         var all = ["Content-Type": type]
         for (name, value) in headers {
             guard HTTPHeader.isValid(name, value) else {
-                throw ReplayMisdirected("A header for \(url.shown) has characters that no header may have.")
+                throw ReplayMisdirected(own: "A header for \(url.shown) has characters that no header may have.")
             }
             all[all.name(name)] = value
         }
@@ -52,6 +52,9 @@ package enum HTTPHeader {
             let value = parts.count == 2 ? parts[1].trimmingWhitespace : ""
             guard parts.count == 2, isValid(String(parts[0]), value) else {
                 throw TextFile.Fault("Line \(number) of \(source) is not a header of the form 'Name: value'")
+            }
+            if let fault = TextFile.decoration(of: value) {
+                throw TextFile.Fault("The value in line \(number) of \(source) has \(fault)")
             }
             let name = headers.name(String(parts[0]))
             headers[name] = headers[name].map { "\($0), \(value)" } ?? value

@@ -1,8 +1,36 @@
+private import Logging
 package import RegionFailover
 internal import ReplayFormat
 package import ReplayStore
 
 extension ControlTarget {
+    /// Retries dead letters for a caller of the library, and returns their number.
+    package func retryDeadLetters(_ region: RegionID, _ selection: DeadLetterSelection, force: Bool)
+        async throws(HoldfastError) -> UInt64
+    {
+        guard !force else {
+            return try await perform(.retryDead(region, selection, below: .max), adding: []).processed.count
+        }
+        if isReplica { _ = try await linearizableMachine() }
+        let outcome = try await GuardedRetry(region, selection, .refuse).run(store) {
+            (command) async throws(HoldfastError) in try await perform(command, adding: [])
+        }
+        switch outcome {
+        case .done(let result):
+            if let warning = result.warning { logger.warning("\(warning)", metadata: ["holdfast.region": "\(region)"]) }
+            return result.retried
+        case .refused(let refusal):
+            let flags = ("a call that drops the replacedDeadLetters", "'force: true'")
+            var error = HoldfastError(
+                code: .illegalTransition,
+                message: refusal.message(region, flags: flags),
+                region: region
+            )
+            error.attempted = "retryDeadLetters"
+            throw error
+        }
+    }
+
     /// Retries or drops the selected dead letters in batches, and returns their number.
     ///
     /// `body` processes one batch of a part of the selection. Its `end` excludes the writes that are parked during the

@@ -40,14 +40,27 @@ package struct ControlMessage: Sendable {
             line.write(into: &bytes)
             bytes.append(Self.newline)
         }
+        func add<Write>(_ writes: [Write], endingAppendAt ends: (Write) -> Bool, _ fields: (Write) -> [(String, JSON)])
+        {
+            let hasBoundaries = writes.dropLast().contains(where: ends)
+            for (index, write) in writes.enumerated() {
+                let continues = index < writes.count - 1 && !ends(write)
+                // The first line always has the field, which tells the reader that the others end an append without it.
+                let isStated = hasBoundaries && (continues || index == 0)
+                add(.object(fields(write) + (isStated ? [("continues", .bool(continues))] : [])))
+            }
+        }
         add(members.json)
         switch content {
         case .none: break
-        case .writes(let writes): for write in writes { add(.object(write.members(.base64))) }
-        case .new(let writes): for write in writes { add(.object(write.members)) }
+        case .writes(let writes): add(writes, endingAppendAt: \.endsAppend) { $0.members(.base64) }
+        case .new(let writes): add(writes, endingAppendAt: \.endsAppend) { $0.members }
         case .entries(let entries):
             guard let region = try? members.required("region", RegionID.self) else { break }
-            for entry in entries { add(entry.json(region, .base64)) }
+            let hasBoundaries = (try? members.optional("continues")) == true
+            for entry in entries {
+                add(entry.json(region, .base64, continues: hasBoundaries && entry.continues ? true : nil))
+            }
         }
         let length = UInt32(clamping: bytes.count - 4)
         for place in 0..<4 { bytes[place] = UInt8(truncatingIfNeeded: length >> (24 - 8 * UInt32(place))) }
@@ -81,28 +94,26 @@ package struct ControlMessage: Sendable {
             throw .malformed(error.description)
         }
         guard !rest.isEmpty else { return }
-        var (known, new, entries): ([OutstandingWrite], [NewWrite], [QueueEntry]) = ([], [], [])
-        var decoder = InputWrites()
+        var (writes, entries) = (RequestWrites(), [QueueEntry]())
         while !rest.isEmpty {
-            let (object, count) = (InputObject(Array(line())), known.count + new.count)
+            let (object, count) = (InputObject(Array(line())), writes.count)
             try StoreLimits.checkCall(count + 1, isAll: false)
             do throws(MalformedLine) {
                 guard kind != "ok" else {
                     entries.append(try QueueEntry(object, before: entries.last?.write.origin))
                     continue
                 }
-                switch try decoder.decode(object) {
-                case .known(let write): known.append(write)
-                case .new(let write): new.append(write)
-                }
+                try writes.add(object)
             } catch {
                 var malformed = HoldfastError.malformed("in write \(count), counted from 0, \(error.reason)")
                 malformed.index = count
                 throw malformed
             }
         }
-        hasOldWrites = decoder.hasOldWrites
-        content = kind == "ok" ? .entries(QueueEntries(entries)) : new.isEmpty ? .writes(known) : .new(new)
+        hasOldWrites = writes.decoder.hasOldWrites
+        content =
+            kind == "ok"
+            ? .entries(QueueEntries(entries)) : writes.new.isEmpty ? .writes(writes.known) : .new(writes.new)
     }
 
     /// Reads fields of the message, and reports a missing or invalid one as `malformedRequest`.

@@ -59,13 +59,25 @@ extension FailoverOutcome {
 }
 
 extension SentBatch {
-    var members: JSONFields { ["queue": queue, "entries": entries, "goneBefore": goneBefore] }
+    var members: JSONFields {
+        [
+            "queue": queue, "entries": entries, "goneBefore": goneBefore, "resyncs": report?.resyncs,
+            "confirmed": report?.confirmed?.text, "address": report?.address, "heldBackAt": report?.heldBackAt,
+        ]
+    }
 
     init(_ members: JSONFields) throws(JSONError) {
         self.init(
             queue: try members.required("queue"),
             entries: try members.required("entries"),
             goneBefore: try members.required("goneBefore")
+        )
+        guard let resyncs = try members.optional("resyncs", UInt32.self) else { return }
+        report = DeliveryReport(
+            confirmed: try members.optional("confirmed", String.self).flatMap(WriteIdentity.init(text:)),
+            resyncs: resyncs,
+            address: try members.optional("address"),
+            heldBackAt: try members.optional("heldBackAt")
         )
     }
 }

@@ -116,8 +116,6 @@ extension RegionFailoverController {
 
     /// Queues writes for several regions atomically; each write gets the same identity in every queue.
     ///
-    /// A delivered batch can end in the middle of an append, so use one write for one transaction of the receiver.
-    ///
     /// ```swift
     /// // Both regions get both writes, or nothing is queued.
     /// let writes: [NewWrite] = [.put("user:7", "blue"), .delete("user:8")]
@@ -186,8 +184,6 @@ extension RegionFailoverController {
     }
 
     /// Appends writes to the queues of several regions atomically: to all of them, or to none.
-    ///
-    /// A delivered batch can end in the middle of an append, so use one write for one transaction of the receiver.
     ///
     /// This takes one transaction, and the entries are compressed only once.
     ///

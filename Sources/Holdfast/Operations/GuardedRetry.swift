@@ -8,11 +8,11 @@ package struct GuardedRetry: Sendable {
     package enum Refusal: Sendable {
         /// These dead letters were not selected, but have the same keys as selected ones.
         ///
-        /// Under the policy `parkKey`, the selected ones would therefore become dead letters again.
+        /// They hold back those keys, so the selected ones would become dead letters again.
         case partOfKey([DeadLetter])
         /// Some dead letters would be delivered after newer writes of their keys, or might be.
         case order(OrderFindings)
-        /// The same under `parkKey`, where parking the queued writes of `key` and of the others keeps the order.
+        /// The same while keys are held back, where parking the queued writes of `key` and of the others keeps the order.
         case queuedBehind(OrderFindings, key: [UInt8])
     }
 
@@ -22,7 +22,7 @@ package struct GuardedRetry: Sendable {
         package var dropped: UInt64?
         /// The positions of the dead letters that stay, because their order is unknown.
         package var undecided: [UInt64] = []
-        /// Says that the region may have newer writes that could not be checked.
+        /// Says that the region may have newer writes, which were appended during the retry.
         package var warning: String?
 
         /// The fields of a response, apart from the number of retried dead letters.
@@ -56,18 +56,11 @@ package struct GuardedRetry: Sendable {
         perform: (FailoverCommand) async throws(HoldfastError) -> FailoverOutcome
     ) async throws(HoldfastError) -> Outcome {
         let before = try await store.statistics(of: region)
-        let parksKeys = try await store.replaySettings(for: region).exhaustion == .parkKey
+        let parksKeys = try await store.replaySettings(for: region).exhaustion.holdsBackKeys
         // Read the selection before it is checked, so that a write that becomes a dead letter meanwhile is left alone.
-        var (letters, dead, keys) = ([Group](), [UInt64](), Set<[UInt8]>())
+        var letters: [Group] = []
         try await store.eachDeadLetter(region) { letter in
-            if selection.matches(letter.position, letter.write) {
-                letters.append(Group(letter))
-                if selection != .all { keys.insert(letter.write.key) }
-            } else if letter.isParkedByOperator, keys.contains(letter.write.key) {
-                // This later write may have been parked while it was in flight, so it counts as having left.
-                return true
-            }
-            dead.append(letter.position)
+            if selection.matches(letter.position, letter.write) { letters.append(Group(letter)) }
             return true
         }
         let others = parksKeys ? try await otherLettersOfKeys(store) : []
@@ -78,25 +71,18 @@ package struct GuardedRetry: Sendable {
             return .refused(.queuedBehind(findings, key: key))
         }
         let (replaced, undecided) = (Set(findings.replaced), Set(findings.undecided))
-        // Under `parkKey`, a dead letter that stays would make the retried ones of its key dead letters again.
+        // A dead letter that stays would make the retried ones of its key dead letters again.
         let heldKeys = Set(letters.filter { parksKeys && undecided.contains($0.first) }.map(\.keyHash))
         letters.removeAll { replaced.contains($0.first) }
         func stays(_ letter: Group) -> Bool { undecided.contains(letter.first) || heldKeys.contains(letter.keyHash) }
         var result = Result(dropped: policy == .dropReplaced ? 0 : nil, undecided: letters.filter(stays).map(\.first))
         letters.removeAll(where: stays)
-        let checked = try await store.statistics(of: region)
         func warning() async -> String? {
-            guard policy != .force, result.retried > 0, let first = letters.first?.first else { return nil }
+            guard policy != .force, result.retried > 0 else { return nil }
             let end = (try? await store.statistics(of: region).nextPosition) ?? .max
-            // The positions from here on that hold neither an entry nor a dead letter have left the queue.
-            let start = min(first, checked.headPosition)
-            let held = checked.entries + UInt64(dead.count { $0 >= start })
-            let left = checked.nextPosition - min(checked.nextPosition, start + held)
-            return orderWarning(
-                left: left,
-                hasAppends: end > before.nextPosition + result.retried,
-                parksKeys: parksKeys
-            ) ?? (findings.predatesRestore ? restoreWarning : nil)
+            guard end > before.nextPosition + result.retried else { return nil }
+            return "Newer writes were appended during the retry. If any had the same key as a retried dead letter, the "
+                + "older value will overwrite it in '\(region)', unless the receiver compares times or clocks."
         }
         do throws(HoldfastError) {
             for part in replaced.isEmpty ? [] : DeadLetterSelection.positions(replaced).parts {
@@ -142,7 +128,7 @@ package struct GuardedRetry: Sendable {
             bytes = letter.write.rawBytes
         }
 
-        /// One group for each key, because `parkKey` would park a part of a key's letters again.
+        /// One group for each key, because the replay would park a part of a key's letters again.
         static func groupedByKey(_ letters: [Self]) -> [Self] {
             var (groups, indexes): ([Self], [Int: Int]) = ([], [:])
             for letter in letters {
@@ -198,24 +184,6 @@ package struct GuardedRetry: Sendable {
         return batch
     }
 
-    /// Warns of the newer writes that could not be checked, because they had `left` the queue or arrived too late.
-    private func orderWarning(left: UInt64, hasAppends: Bool, parksKeys: Bool) -> String? {
-        guard left > 0 || hasAppends else { return nil }
-        let writes =
-            left > 0
-            ? "\(left) later \(left == 1 ? "write has" : "writes have") already left the queue"
-            : "Newer writes were appended during the retry"
-        let exception = parksKeys && !hasAppends ? ", or 'parkKey' has held back those writes all the time" : ""
-        return "\(writes). If any had the same key as a retried dead letter, the older value will overwrite it in "
-            + "'\(region)', unless the receiver compares times or clocks\(exception)."
-    }
-
-    private var restoreWarning: String {
-        "This store was restored, and lacks the writes that were accepted after its backup. If any had the same key as "
-            + "a retried dead letter, the older value will overwrite it in '\(region)', unless the receiver compares "
-            + "times or clocks."
-    }
-
     private func otherLettersOfKeys(_ store: some StoreReading) async throws(HoldfastError) -> [DeadLetter] {
         guard case .positions(let positions) = selection else { return [] }
         var (keys, others): (Set<[UInt8]>, [DeadLetter]) = ([], [])
@@ -224,7 +192,9 @@ package struct GuardedRetry: Sendable {
             return true
         }
         try await store.eachDeadLetter(region) { letter in
-            if keys.contains(letter.write.key), !positions.contains(letter.position) { others.append(letter) }
+            if keys.contains(letter.write.key), !positions.contains(letter.position), !letter.isLateWrite {
+                others.append(letter)
+            }
             return others.count < Self.lettersNamed
         }
         return others
@@ -240,25 +210,28 @@ extension GuardedRetry.Refusal {
         }
     }
 
-    /// How to retry dead letters under `parkKey` without reordering or deleting a write.
+    /// How to retry dead letters without reordering or deleting a write.
     package static let parkingAdvice =
-        "To keep all writes in their order, as 'parkKey' does, park the queued writes of these keys and retry again. A "
+        "To keep all writes in their order, park the queued writes of these keys and retry again. A "
         + "running replay parks them by itself, so resume it if it is paused."
 
-    /// The message for a client of the HTTP API or of the socket.
-    package func message(_ region: RegionID) -> String {
+    /// The message for a client; `flags` are its spellings of the policies, by default those of the HTTP API.
+    package func message(
+        _ region: RegionID,
+        flags: (drop: String, force: String) = ("'dropReplaced=true'", "'force=true'")
+    ) -> String {
         switch self {
         case .partOfKey(let letters):
-            "Under 'parkKey', all dead letters of a key must be retried together. Position \(letters[0].position) has "
+            "All dead letters of a key must be retried together. Position \(letters[0].position) has "
                 + "the same key, but was not selected. Nothing was queued. Add that position, or select with 'key'."
         case .queuedBehind(let findings, _):
-            Self.order(findings).message(region) + " " + Self.parkingAdvice
+            Self.order(findings).message(region, flags: flags) + " " + Self.parkingAdvice
         case .order(let findings):
             "Nothing was queued, because "
                 + findings.explanation(
                     "\(findings.positions.count) dead letters",
                     for: region,
-                    flags: ("'dropReplaced=true'", "'force=true'")
+                    flags: flags
                 )
         }
     }

@@ -24,6 +24,11 @@ extension OrderFindings {
     package func explanation(_ count: String, for region: RegionID, flags: (drop: String, force: String)) -> String {
         let those = "\(count), the first at position \(positions.first ?? 0),"
         let harmless = "every write counts, or the receiver compares times or clocks, add \(flags.force)."
+        if replaced.isEmpty, hasUnseenWrites {
+            return "the order is unknown: \(those) may overwrite newer writes of the same keys, which '\(region)' may "
+                + "have received already. Compare them with the region's data, and drop the outdated ones. If the "
+                + "order is right, \(harmless)"
+        }
         guard !replaced.isEmpty else {
             return "the order is unknown: \(those) would follow writes of the same keys for '\(region)' that may be "
                 + "newer or older, so \(flags.drop) cannot decide. Compare the writes of these keys, and drop the "

@@ -41,6 +41,12 @@ extension ReplaySettings {
             }
             settings.exhaustion = exhaustion
         }
+        if let name = try members.read("receipts", \.stringValue, "a string") {
+            guard let receipts = Receipts(rawValue: name) else {
+                throw JSONError("\"receipts\" is '\(name)'; give auto, required or off.")
+            }
+            settings.receipts = receipts
+        }
         guard settings.backoffBaseMilliseconds <= settings.backoffMaxMilliseconds else {
             throw JSONError(
                 "\"backoffBaseMs\" is \(settings.backoffBaseMilliseconds); give at most \"backoffMaxMs\", which is "

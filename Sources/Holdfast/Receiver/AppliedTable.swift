@@ -18,6 +18,8 @@ internal import ReplayStore
 /// }
 /// ```
 ///
+/// To receive the batches of a replay, prefer ``ReceivedBatch``, which also notices a restored database.
+///
 /// The statements have no bind parameters; the only values in them are numbers, region names and base64. The first
 /// statement takes a lock, which serialises concurrent calls on the same database.
 public enum AppliedTable {
@@ -55,7 +57,9 @@ public enum AppliedTable {
         effect: (_ new: [OutstandingWrite]) throws -> Value
     ) throws -> Value {
         _ = try query(lockStatement)
-        let near = try nearbyStatement(writes).flatMap { try BatchPlan(writes, epoch, nearbyRows: query($0)) }
+        let near = try nearbyStatement(writes.map(\.identity)).flatMap {
+            try BatchPlan(writes, epoch, nearbyRows: query($0))
+        }
         let step = try near ?? BatchPlan(writes, epoch, rows: query(selectStatement(writes.map(\.origin))))
         let claimed = try RequestTable.statementsToClaimIDs(step.new.map(\.clock)).flatMap(query)
         let value = try effect(RequestTable.deduplicated(step.new, claimed: claimed))
@@ -73,7 +77,7 @@ public enum AppliedTable {
     ) async throws -> Value {
         _ = try await query(lockStatement)
         let step: BatchPlan
-        if let nearby = nearbyStatement(writes),
+        if let nearby = nearbyStatement(writes.map(\.identity)),
             let near = try BatchPlan(writes, epoch, nearbyRows: await query(nearby))
         {
             step = near
@@ -93,6 +97,24 @@ public enum AppliedTable {
     ///
     /// `apply` runs it first, so only one transaction at a time reads and changes the table's other rows.
     private static let lockStatement = upsertStatement(epochRow(0), last: "holdfast_applied.last")
+
+    /// The statement that takes the lock too, and stores an epoch if it is the highest.
+    static func statement(raisingEpochTo epoch: UInt64) -> String {
+        let highest =
+            "CASE WHEN excluded.last > holdfast_applied.last THEN excluded.last ELSE holdfast_applied.last END"
+        return upsertStatement(epochRow(epoch), last: highest)
+    }
+
+    /// The statement that reads the rows which show whether a write was applied.
+    static func statement(finding write: WriteIdentity) -> String {
+        nearbyStatement([write]) ?? selectStatement([write.origin])
+    }
+
+    /// Whether the result of ``statement(finding:)`` shows that the write was not applied; a forgotten one may have been.
+    static func lacks(_ write: WriteIdentity, rows: [String]) throws(HoldfastError) -> Bool {
+        let known = try rows.map(parse).compactMap(\.row)
+        return try AppliedSet(known, of: [write.origin]).standing(of: write) == .new
+    }
 
     private static func epochRow(_ epoch: UInt64) -> String { "('', 2, 0, 0, \(Int64(bitPattern: epoch)))" }
 
@@ -118,13 +140,13 @@ public enum AppliedTable {
     ///
     /// It is nil if the statement would have too many parts for SQLite, or for sequences that are stored as negative
     /// numbers, and thus out of order.
-    private static func nearbyStatement(_ writes: [OutstandingWrite]) -> String? {
+    private static func nearbyStatement(_ writes: [WriteIdentity]) -> String? {
         struct Series: Hashable {
             let origin: RegionID
             let incarnation: UInt64
         }
         var sequences: [Series: ClosedRange<UInt64>] = [:]
-        for write in writes.map(\.identity) {
+        for write in writes {
             let key = Series(origin: write.origin, incarnation: write.incarnation)
             let known = sequences[key] ?? write.sequence...write.sequence
             sequences[key] = min(known.lowerBound, write.sequence)...max(known.upperBound, write.sequence)

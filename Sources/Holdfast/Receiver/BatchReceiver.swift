@@ -1,5 +1,7 @@
+private import HoldfastPlatform
 private import HoldfastTextFormats
 private import HoldfastZstd
+internal import RegionFailover
 public import ReplayFormat
 internal import ReplayStore
 
@@ -9,8 +11,8 @@ internal import ReplayStore
 /// link. Create one per process, and call it from your route, with any HTTP server:
 ///
 /// ```swift
-/// let response = try await receiver.receive(headers: headers, body: body) { entries in
-///     try await store(entries.map(\.write))  // Deduplicate and commit them, for example with AppliedTable.
+/// let response = try await receiver.receiveOnce(headers: headers, body: body) { batch in
+///     try await batch.apply(recordingIn: ledger) { new in try await store(new) }
 /// }
 /// // Respond with response.status, response.headers and response.body.
 /// ```
@@ -21,16 +23,18 @@ internal import ReplayStore
 ///
 /// The receiver holds an early batch until its stream has made no progress for 2 seconds, and for no more than 20
 /// seconds in all. By default it holds at most 64 MiB of bodies, and decompresses a body to at most 32 MiB. It
-/// remembers 1,024 streams.
+/// remembers 1,024 streams. It applies one batch at a time; a batch or a probe that has waited 5 seconds for its turn
+/// gets 503.
 public final class BatchReceiver: Sendable {
     /// The HTTP response to a batch.
     public struct Response: Sendable, Hashable {
         /// The status, which is 200 if the batch was applied.
         ///
         /// Otherwise nothing was applied: 400 for a malformed request, 413 for a body that is too large,
-        /// 415 for an unknown encoding, and 425 for a batch whose predecessor has not been applied.
+        /// 415 for an unknown encoding, 425 for a batch whose predecessor has not been applied, and 503 while
+        /// another batch is being applied.
         public let status: Int
-        /// The headers that announce compression and pipelining to the sender.
+        /// The receipt, and the headers that announce compression and pipelining to the sender.
         public let headers: [String: String]
         /// Why the batch was not applied, as plain text; empty if it was.
         public let body: String
@@ -45,7 +49,11 @@ public final class BatchReceiver: Sendable {
     private let bodyBytesMax: Int
     let reorderBuffer: ReorderBuffer
 
+    /// Keeps a request that has stalled from finishing after its own retry and the batches that follow.
+    private let turn = AsyncSemaphore(1)
+
     private static let streamBytesMax = 64
+    private static let turnMilliseconds: Int64 = 5000
 
     /// Creates a receiver.
     ///
@@ -66,14 +74,53 @@ public final class BatchReceiver: Sendable {
         (self.bodyBytesMax, self.reorderBuffer) = (max(0, bodyBytesMax), reorderBuffer)
     }
 
-    /// Handles one request, and passes its entries to `apply` once all earlier entries of their queue are applied.
+    /// Handles one request, so that each write is applied once, and the sender learns of a restore.
     ///
     /// - Parameters:
     ///   - headers: The names and values of the request's headers; the case of the names does not matter.
     ///   - body: The body as it has arrived.
-    ///   - apply: Stores the entries durably. A batch can be redelivered, even while its first copy is being applied,
-    ///     so deduplicate the writes, for example with ``AppliedTable``. It is not called for a probe, which has no
-    ///     entries.
+    ///   - rejectsOlderEpochs: Whether applying a batch throws `staleEpoch` if a sender with a higher epoch has written.
+    ///   - commit: Calls one of the batch's `apply` methods, and commits. It is also called for a probe.
+    /// - Returns: The response to send.
+    /// - Throws: The error of `commit`. Respond with 503 if the batch is not at fault, and otherwise with 400, 409 or
+    ///   422.
+    public func receiveOnce(
+        headers: some Sequence<(String, String)>,
+        body: some Sequence<UInt8>,
+        rejectsOlderEpochs: Bool = false,
+        _ commit: (_ batch: ReceivedBatch) async throws -> Void
+    ) async rethrows -> Response {
+        let fields = Self.fields(headers)
+        let confirmed = fields[DeliveryHeader.confirmed.lowercased()].flatMap(WriteIdentity.init(text:))
+        let epoch = fields[DeliveryHeader.epoch.lowercased()].flatMap { UInt64($0) }
+        return try await respond(fields, Array(body)) { entries in
+            let result = Lock<Bool?>(nil)
+            try await commit(
+                ReceivedBatch(
+                    entries.map(\.write),
+                    confirmed: confirmed,
+                    epoch: epoch,
+                    rejectsOlderEpochs: rejectsOlderEpochs
+                ) {
+                    isMissing in result.withLock { $0 = isMissing }
+                }
+            )
+            guard let isMissing = result.withLock({ $0 }) else {
+                return .failure(Refusal(status: 503, reason: "The receiver has not called 'apply' of the batch."))
+            }
+            return .success(isMissing ? confirmed : nil)
+        }
+    }
+
+    /// Handles one request, and passes its entries to `apply` once all earlier entries of their queue are applied.
+    ///
+    /// Unlike ``receiveOnce(headers:body:rejectsOlderEpochs:_:)``, this neither deduplicates nor notices a restore.
+    ///
+    /// - Parameters:
+    ///   - headers: The names and values of the request's headers; the case of the names does not matter.
+    ///   - body: The body as it has arrived.
+    ///   - apply: Stores the entries durably. A batch can be redelivered, so deduplicate the writes. It is not called
+    ///     for a probe, which has no entries.
     /// - Returns: The response to send.
     /// - Throws: The error of `apply`. Respond with 503 if the batch is not at fault, and otherwise with 400, 409 or
     ///   422.
@@ -82,29 +129,68 @@ public final class BatchReceiver: Sendable {
         body: some Sequence<UInt8>,
         apply: (_ entries: [QueueEntry]) async throws -> Void
     ) async rethrows -> Response {
-        let fields = Dictionary(headers.map { ($0.lowercased(), $1.trimmingWhitespace) }) { "\($0), \($1)" }
-        let stream = fields[DeliveryHeader.stream.lowercased()]
-        let entries: [QueueEntry]
-        do throws(Refusal) {
-            entries = try await admit(Array(body), of: stream, fields)
-        } catch {
-            return Response(status: error.status, headers: self.headers, body: "\(error.reason)\n")
+        try await respond(Self.fields(headers), Array(body)) { entries in
+            if !entries.isEmpty { try await apply(entries) }
+            return .success(nil)
         }
-        if let last = entries.last {
-            var applied: UInt64?
-            if let stream { reorderBuffer.beginBatch(of: stream) }
-            defer { if let stream { reorderBuffer.endBatch(of: stream, through: applied) } }
-            try await apply(entries)
-            applied = last.position
-        }
-        return Response(status: 200, headers: self.headers, body: "")
     }
 
-    /// Validates the request, waits until the preceding batch has been applied, and returns the decoded entries.
+    private static func fields(_ headers: some Sequence<(String, String)>) -> [String: String] {
+        Dictionary(headers.map { ($0.lowercased(), $1.trimmingWhitespace) }) { "\($0), \($1)" }
+    }
+
+    /// Passes the request's entries to `apply` in their turn; that returns the confirmed write if the receiver lacks it.
+    private func respond(
+        _ fields: [String: String],
+        _ body: [UInt8],
+        apply: ([QueueEntry]) async throws -> Result<WriteIdentity?, Refusal>
+    ) async rethrows -> Response {
+        let stream = fields[DeliveryHeader.stream.lowercased()]
+        let (entries, region): ([QueueEntry], RegionID?)
+        do throws(Refusal) {
+            (entries, region) = try await admit(body, of: stream, fields)
+        } catch {
+            return response(error)
+        }
+        var applied: UInt64?
+        let running = entries.isEmpty ? nil : stream
+        if let running { reorderBuffer.beginBatch(of: running) }
+        defer { if let running { reorderBuffer.endBatch(of: running, through: applied) } }
+        guard await takeTurn() else {
+            return response(Refusal(status: 503, reason: "The receiver has been busy with another batch for 5 s."))
+        }
+        defer { turn.release() }
+        switch try await apply(entries) {
+        case .failure(let refusal): return response(refusal)
+        case .success(let missing):
+            applied = entries.last?.position
+            var headers = headers
+            if let applied, let region { headers[DeliveryHeader.applied] = "\(region)/\(applied)" }
+            headers[DeliveryHeader.missing] = missing?.text
+            return Response(status: 200, headers: headers, body: "")
+        }
+    }
+
+    private func response(_ refusal: Refusal) -> Response {
+        Response(status: refusal.status, headers: headers, body: "\(refusal.reason)\n")
+    }
+
+    private func takeTurn() async -> Bool {
+        if turn.acquireIfFree() { return true }
+        // The turn can come just as the time is up, in which case the result of `run` does not show it.
+        let isTaken = Lock(false)
+        _ = try? await reorderBuffer.time.run(within: Self.turnMilliseconds) { [turn] in
+            try await turn.acquire()
+            isTaken.withLock { $0 = true }
+        }
+        return isTaken.withLock { $0 }
+    }
+
+    /// Validates the request, waits until the preceding batch has been applied, and returns the entries and their region.
     ///
     /// It decodes only after the wait, because a compressed body takes less memory to hold.
     private func admit(_ body: [UInt8], of stream: String?, _ fields: [String: String]) async throws(Refusal)
-        -> [QueueEntry]
+        -> (entries: [QueueEntry], region: RegionID?)
     {
         let coding = fields[DeliveryHeader.contentEncoding.lowercased()]?.lowercased() ?? "identity"
         guard coding == "identity" || coding == "zstd" else {
@@ -130,7 +216,7 @@ public final class BatchReceiver: Sendable {
         }
         let lines = coding == "zstd" ? try decompress(body) : body
         do throws(HoldfastError) {
-            return try [QueueEntry](jsonLines: lines)
+            return try [QueueEntry].decode(jsonLines: lines)
         } catch {
             throw Refusal(status: 400, reason: error.message)
         }

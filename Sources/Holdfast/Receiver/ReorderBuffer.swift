@@ -22,7 +22,7 @@ final class ReorderBuffer: Sendable {
     private let state = Lock(State())
     private let changes = QueueSignal()
     private let heldBytesMax: Int
-    private let time: any TimeSource
+    let time: any TimeSource
 
     /// The maximum number of streams that are tracked.
     ///

@@ -33,6 +33,22 @@ extension ControllerLink {
         guard try await call(request, expecting: "queued", Bool.self) else { throw RegionUnavailable.notAController }
     }
 
+    /// Waits briefly for a sync point, which it takes first if `point` is nil; returns nil if it was not reached.
+    func sync(_ region: RegionID, from sender: RegionID, point: inout String?, waitMilliseconds: Int64) async throws
+        -> SyncOutcome?
+    {
+        let members: JSONFields = ["region": region, "sender": sender, "point": point, "waitMs": waitMilliseconds]
+        return try await call(ControlMessage("sync", members)).read { (members) throws(JSONError) in
+            point = try members.required("point", String.self)
+            guard try members.required("reached", Bool.self) else { return nil }
+            return SyncOutcome(
+                parked: try members.required("parked"),
+                gone: try members.required("gone"),
+                needsResync: try members.required("needsResync")
+            )
+        }
+    }
+
     /// Sends a request, and returns a required field of the response.
     ///
     /// The caller deletes or commits writes on success. Requiring the field keeps a bare "ok" from a server that is not
@@ -58,7 +74,7 @@ extension ControlTarget {
         do throws(HoldfastError) {
             let request = try ControlMessage(decoding: message[...])
             guard ControlMessage.linkKinds.contains(request.kind) else {
-                throw .malformed("a link takes only 'lease', 'lead', 'append', 'wal-start' and 'wal-append'")
+                throw .malformed("a link takes only 'lease', 'lead', 'append', 'sync', 'wal-start' and 'wal-append'")
             }
             if request.kind == "append", case .writes(let writes) = request.content,
                 request.members.all.allSatisfy({ $0.0 == "regions" || $0.0 == "commutes" }),
@@ -98,7 +114,7 @@ struct LocalLink: ControllerLink {
 
 extension ControlMessage {
     /// The kinds of request that a link carries.
-    static let linkKinds = ["lease", "lead", "append", "wal-start", "wal-append"]
+    static let linkKinds = ["lease", "lead", "append", "sync", "wal-start", "wal-append"]
 
     /// Whether the bytes that a link is to send are a lease request.
     package static func isLeaseRequest(_ message: [UInt8]) -> Bool { message.starts(with: "lease ".utf8) }

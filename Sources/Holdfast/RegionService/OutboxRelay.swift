@@ -18,6 +18,10 @@ final class OutboxRelay: RegionWorker {
     let stop = WorkerStop()
     /// The writes of other regions that the database lacks, as of the last gap check.
     let gaps = Lock<[AppliedGap]>([])
+    /// Signalled after each successful pass over the outbox.
+    private let passes = QueueSignal()
+    /// Rises before and after each renumbering of the outbox.
+    private let renumberings = Lock(0)
     private let region: RegionID
     private let others: [RegionID]
     private let query: RegionService.Query
@@ -45,6 +49,30 @@ final class OutboxRelay: RegionWorker {
 
     func isDrained() async throws -> Bool { try await query("SELECT 'x' FROM holdfast_outbox LIMIT 1").isEmpty }
 
+    /// Waits until the writes that the outbox has now are in the queues; returns false if `deadline` comes first.
+    func waitUntilRelayed(by deadline: Deadline) async throws -> Bool {
+        let newest =
+            "SELECT incarnation || ', ' || sequence FROM holdfast_outbox ORDER BY incarnation DESC, sequence DESC"
+        guard let last = try await query(newest + " LIMIT 1").first else { return true }
+        let renumberings = renumberings.withLock { $0 }
+        stop.wakeUps.wake(region)
+        while true {
+            let version = passes.version(of: region)
+            let isRelayed = try await query(
+                "SELECT 'x' FROM holdfast_outbox WHERE (incarnation, sequence) <= (\(last)) LIMIT 1"
+            ).isEmpty
+            // A repair gives the writes higher numbers.
+            guard renumberings == self.renumberings.withLock({ $0 }) else {
+                return try await waitUntilRelayed(by: deadline)
+            }
+            if isRelayed { return true }
+            try Task.checkCancellation()
+            guard !deadline.isReached else { return false }
+            let left = min(deadline.millisecondsLeft, Self.pauseMilliseconds)
+            await passes.wait(for: region, after: version, atMost: left, by: time)
+        }
+    }
+
     func work() async {
         let outage = LogThrottle()
         var nextAudit = Deadline(after: 0, on: time)
@@ -58,6 +86,7 @@ final class OutboxRelay: RegionWorker {
                 let hasMoved = try await relay()
                 failure.withLock { $0 = nil }
                 if outage.end() { logger.notice("The outbox relay has recovered") }
+                passes.wake(region)
                 if hasMoved { continue }
                 if isLast { return }
                 await stop.wakeUps.wait(for: nil, after: version, atMost: Self.pauseMilliseconds, by: time)
@@ -91,6 +120,8 @@ final class OutboxRelay: RegionWorker {
             return try await relayOldestBatch()
         } catch let error as HoldfastError where error.code == .identityConflict {
             guard error.field == HoldfastError.outboxField, let first = error.identity else { throw error }
+            renumberings.withLock { $0 += 1 }
+            defer { renumberings.withLock { $0 += 1 } }
             try await OutboxRepair.renumber(first.incarnation, from: first.sequence, query: query)
             warn(
                 "The database was restored, and lacks writes that other regions have; new writes are renumbered",

@@ -40,6 +40,8 @@ public final class RegionService: Sendable {
     private let keeper: LeadKeeper
     private let worker: (any RegionWorker)?
     private let home: Home?
+    /// Nil under write-ahead replication.
+    private let link: (any ControllerLink)?
     private let ending = QueueSignal()
     private let receiver = BatchReceiver()
     private let time: any TimeSource
@@ -93,7 +95,9 @@ public final class RegionService: Sendable {
         let relay = OutboxRelay(region, to: regions.filter { $0 != region }, outbox, logger, time: time) {
             try await controller.append($0, to: $1, commutes: writesCommute)
         }
-        self.init(region, worker: relay, logger: logger, time: time) { try await controller.lease($0) }
+        self.init(region, worker: relay, link: controller, logger: logger, time: time) {
+            try await controller.lease($0)
+        }
     }
 
     convenience init(
@@ -105,7 +109,14 @@ public final class RegionService: Sendable {
         let replay = ReplayService(controller, sinks: sinks, graceMilliseconds: Self.replayMilliseconds)
         let (region, logger) = (controller.configuration.local, controller.store.options.logger)
         let home = (controller, replay, readmits)
-        self.init(region, worker: worker, home: home, logger: logger, time: controller.clock.source) {
+        self.init(
+            region,
+            worker: worker,
+            home: home,
+            link: LocalLink(controller),
+            logger: logger,
+            time: controller.clock.source
+        ) {
             try await controller.lease($0)
         }
     }
@@ -114,11 +125,12 @@ public final class RegionService: Sendable {
         _ region: RegionID,
         worker: (any RegionWorker)?,
         home: Home? = nil,
+        link: (any ControllerLink)? = nil,
         logger: Logger,
         time: any TimeSource,
         lease: @escaping @Sendable (LeaseRequest) async throws -> Lease
     ) {
-        (self.region, self.worker, self.home) = (region, worker, home)
+        (self.region, self.worker, self.home, self.link) = (region, worker, home, link)
         self.time = time.polling
         keeper = LeadKeeper(
             region: region,
@@ -167,6 +179,46 @@ public final class RegionService: Sendable {
         }
         defer { worker?.stop.wakeUps.wake(region) }
         return try await keeper.write(waitMilliseconds: waitMilliseconds, body)
+    }
+
+    /// Waits until another region has received the writes that this one has committed so far.
+    ///
+    /// Call it after ``write(waitMilliseconds:_:)`` if a client will read its write in that region.
+    ///
+    /// - Returns: Whether that region has certainly received all of them.
+    /// - Throws: ``HoldfastError`` with `replayPending` when the time is up, and the errors of your database and of the
+    ///   link to the controller.
+    public func waitForDelivery(to other: RegionID, atMost milliseconds: Int64 = 5000) async throws -> SyncOutcome {
+        let deadline = Deadline(after: milliseconds, on: time)
+        if let link, try await (worker as? OutboxRelay)?.waitUntilRelayed(by: deadline) ?? true {
+            var point: String?
+            repeat {
+                try Task.checkCancellation()
+                // Short requests stay within the timeouts of a link and its proxies.
+                let wait = max(0, min(1000, deadline.millisecondsLeft))
+                if let outcome = try await link.sync(other, from: region, point: &point, waitMilliseconds: wait) {
+                    return outcome
+                }
+            } while !deadline.isReached
+        }
+        throw HoldfastError(
+            code: .replayPending,
+            message: "Region '\(other)' has not yet received the writes of '\(region)'. They are still on their way. "
+                + "Wait again, or check the outbox and the replay.",
+            region: other
+        )
+    }
+
+    /// Handles a request with the writes of other regions, as
+    /// ``BatchReceiver/receiveOnce(headers:body:rejectsOlderEpochs:_:)`` does.
+    ///
+    /// A body can be up to 32 MiB long. Accept requests only from your own regions.
+    public func receiveOnce(
+        headers: some Sequence<(String, String)>,
+        body: some Sequence<UInt8>,
+        _ commit: (_ batch: ReceivedBatch) async throws -> Void
+    ) async rethrows -> BatchReceiver.Response {
+        try await receiver.receiveOnce(headers: headers, body: body, commit)
     }
 
     /// Handles a request with the writes of other regions, as ``BatchReceiver/receive(headers:body:apply:)`` does.

@@ -17,7 +17,7 @@ struct LinkTuning: Sendable {
         var options: SendOptions
 
         /// Whether the batch is not enlarged, compressed or pipelined, so that any receiver must be able to accept it.
-        var isPlain: Bool { !isGrown && !options.isCompressed && options.after == nil }
+        var isPlain: Bool { !isGrown && !options.isCompressed && !options.hasBoundaries && options.after == nil }
     }
 
     /// The bounds of a binary search for the largest request body that the receiver accepts, and when they expire.
@@ -43,6 +43,7 @@ struct LinkTuning: Sendable {
     /// It decays slowly, because otherwise every prompt response would release a burst of batches.
     private var queueingMilliseconds: Int64 = 0
     private var acceptsZstd = false
+    private var acceptsBoundaries = false
     private var ceiling: Ceiling?
     private var compression = Cooldown()
     private var pipelining = Cooldown()
@@ -88,7 +89,12 @@ struct LinkTuning: Sendable {
         // enforce the order, it then fails to decode the batch, instead of applying it out of order.
         let isWanted = !isPlain && (size >= Self.compressedSizeMin || after != nil)
         let isCompressed = isWanted && acceptsZstd && compression.isOver(at: now)
-        let options = SendOptions(stream: stream.name, after: after, isCompressed: isCompressed)
+        let options = SendOptions(
+            stream: stream.name,
+            after: after,
+            isCompressed: isCompressed,
+            hasBoundaries: acceptsBoundaries && !isPlain
+        )
         return Sent(entries: entries.count, size: size, isGrown: isGrown, options: options)
     }
 
@@ -100,7 +106,7 @@ struct LinkTuning: Sendable {
         timeout: UInt32,
         at now: Int64
     ) {
-        acceptsZstd = features.acceptsZstd
+        (acceptsZstd, acceptsBoundaries) = (features.acceptsZstd, features.acceptsBoundaries)
         if sent.options.after == nil || milliseconds < roundTripMilliseconds { roundTripMilliseconds = milliseconds }
         queueingMilliseconds = max(milliseconds - roundTripMilliseconds, queueingMilliseconds * 7 / 8)
         if let known = ceiling { ceiling?.accepted = max(known.accepted, min(sent.size, known.refused - 1)) }
@@ -120,7 +126,7 @@ struct LinkTuning: Sendable {
 
     /// Forgets the receiver's features until its next response, which may come from another server.
     mutating func renegotiate() {
-        acceptsZstd = false
+        (acceptsZstd, acceptsBoundaries) = (false, false)
         window = 1
     }
 

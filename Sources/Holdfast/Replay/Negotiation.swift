@@ -1,3 +1,4 @@
+package import ReplayFormat
 package import ReplayStore
 
 // The negotiation of compression and pipelining, which `Documentation/DeliveryProtocol.md` specifies.
@@ -11,28 +12,47 @@ package protocol NegotiatingTarget: ReplayTarget {
     /// - Throws: ``BatchDeclined``, and the errors of ``ReplayTarget/send(_:)``.
     func send(_ batch: ReplayBatch, _ options: SendOptions) async throws -> ReceiverFeatures
 
-    /// Probes as ``ReplayTarget/probe()`` does, and returns the delay in milliseconds that the receiver demands, if any.
-    func probeReadingDelay() async throws -> Int64?
+    /// Probes as ``ReplayTarget/probe()`` does, and asks whether the region still has the write `confirmed`.
+    func probe(naming confirmed: WriteIdentity?) async throws -> ProbeResponse
 }
 
 extension NegotiatingTarget {
-    package func probeReadingDelay() async throws -> Int64? {
+    package func probe(naming confirmed: WriteIdentity?) async throws -> ProbeResponse {
         try await probe()
-        return nil
+        return ProbeResponse()
     }
 }
 
 extension ReplayTarget {
-    /// Probes the region, and returns the delay that it demands, if the target can tell.
-    func probeForDelay() async throws -> Int64? {
-        if let target = self as? any NegotiatingTarget { return try await target.probeReadingDelay() }
+    /// Probes the region, and returns as much of its response as the target can tell.
+    func probeResponse(naming confirmed: WriteIdentity?) async throws -> ProbeResponse {
+        if let target = self as? any NegotiatingTarget { return try await target.probe(naming: confirmed) }
         try await probe()
-        return nil
+        return ProbeResponse()
+    }
+}
+
+/// Returns once the region has responded to a probe that names the last write which it has confirmed.
+package typealias RegionProbe = @Sendable (_ confirmed: WriteIdentity?) async throws -> ProbeResponse
+
+package struct ProbeResponse: Sendable {
+    /// The delay that the receiver demands, if any.
+    package var delayMilliseconds: Int64?
+    /// Whether the region lacks the write that the probe has named.
+    package var isMissing: Bool
+
+    package init(delayMilliseconds: Int64? = nil, isMissing: Bool = false) {
+        (self.delayMilliseconds, self.isMissing) = (delayMilliseconds, isMissing)
     }
 }
 
 /// The names of the negotiated HTTP headers.
 package enum DeliveryHeader {
+    package static let applied = "Holdfast-Applied"
+    package static let confirmed = "Holdfast-Confirmed"
+    package static let missing = "Holdfast-Missing"
+    package static let epoch = "Holdfast-Epoch"
+    package static let accept = "Holdfast-Accept"
     package static let stream = "Holdfast-Stream"
     package static let after = "Holdfast-After"
     package static let window = "Holdfast-Window"
@@ -43,6 +63,8 @@ package enum DeliveryHeader {
 /// The features that a receiver has announced; by default, none.
 package struct ReceiverFeatures: Sendable, Equatable {
     package var acceptsZstd = false
+    /// Whether the receiver knows the field `continues`.
+    package var acceptsBoundaries = false
     /// The maximum number of batches that the receiver allows the sender to have in flight.
     package var window = 1
 
@@ -55,6 +77,8 @@ package struct ReceiverFeatures: Sendable, Equatable {
             let parts = coding.filter { !$0.isWhitespace }.split(separator: ";q=")
             return parts.first == "zstd" && (parts.count == 1 || Double(parts[1]) ?? 0 > 0)
         }
+        let accepted = headers[DeliveryHeader.accept.lowercased()]?.split { $0 == "," || $0.isWhitespace } ?? []
+        acceptsBoundaries = accepted.contains("continues")
         window = max(1, headers[DeliveryHeader.window.lowercased()].flatMap { Int($0) } ?? 1)
     }
 }
@@ -66,10 +90,12 @@ package struct SendOptions: Sendable, Equatable {
     /// The last position of the preceding batch, if that is still in flight.
     package var after: UInt64?
     package var isCompressed = false
+    /// Whether the lines have the field `continues`.
+    package var hasBoundaries = false
 }
 
 /// The error for a batch that the receiver has not applied because of how it was sent; no entry is at fault.
-package struct BatchDeclined: Error, Sendable, CustomStringConvertible {
+package struct BatchDeclined: SummarizedError, Sendable, CustomStringConvertible {
     package enum Reason: Sendable {
         /// A batch of several entries is too large.
         case size
@@ -81,6 +107,7 @@ package struct BatchDeclined: Error, Sendable, CustomStringConvertible {
 
     package var reason: Reason
     package var description: String
+    package var summary: String? { description }
 
     package init(_ reason: Reason, _ description: String) { (self.reason, self.description) = (reason, description) }
 }

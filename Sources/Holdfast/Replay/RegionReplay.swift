@@ -16,6 +16,8 @@ final class RegionReplay: Sendable {
     let target: (any ReplayTarget)?
     let metrics: ReplayMetrics
     let status: Lock<ReplayStatus>
+    /// Set while the region must be marked because it lacks a confirmed write: the ``DeliveryRecord/resyncs`` of then.
+    let missing = Lock<UInt32?>(nil)
     /// Set by ``retryNow()`` to skip the current backoff.
     let isRetryWanted = Atomic(false)
     private let stop: QueueSignal
@@ -24,14 +26,14 @@ final class RegionReplay: Sendable {
         _ queues: any ReplayQueues,
         _ region: RegionID,
         sink: @escaping ReplaySink,
-        probes: ReplayProbes?,
+        probe: RegionProbe?,
         target: (any ReplayTarget)?,
         stop: QueueSignal,
         graceMilliseconds: Int64
     ) {
         self.queues = queues
         self.region = region
-        self.probes = probes
+        self.probes = probe.map { [missing] in ReplayProbes(queues, region, missing: missing, $0) }
         self.target = target
         self.stop = stop
         self.metrics = ReplayMetrics(region, queues.ownStore?.options.metrics ?? MetricScope())
@@ -54,6 +56,7 @@ final class RegionReplay: Sendable {
         var version: UInt64
         var row: RegionRow
         var settings: ReplaySettings
+        var deliveries = DeliveryRecord()
         var allowsPipelining = true
         /// If set, a rejection counts as an attempt only if its reason contains this text.
         var countedRejection: String?
@@ -180,6 +183,7 @@ final class RegionReplay: Sendable {
             guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
             var snapshot = Snapshot(version: version, row: row, settings: try view.replaySettings(region))
             try WALReplay.addLog(to: &snapshot, of: region, view)
+            if snapshot.log == nil { snapshot.deliveries = try view.deliveries(to: region) }
             return snapshot
         }
     }

@@ -12,7 +12,8 @@ extension ReplayLoop {
         queue: UInt32,
         cause: DeadRow.Cause,
         attempts: UInt32,
-        reason: String
+        reason: String,
+        summary: String? = nil
     ) async throws(HoldfastError) -> UInt64 {
         guard let first = entries.first, let last = entries.last else { return 0 }
         let parking = ParkedEntries(
@@ -24,18 +25,20 @@ extension ReplayLoop {
         )
         let rowBytes = entries.map { DeadRow.bytesMax(rawBytes: $0.write.rawBytes) }
         let count = try await queues.commit(.park(region, parking), adding: rowBytes, by: .replay).processed.count
-        if count > 0 { replay.log(.error, "Entries were parked as dead letters", at: first.position, reason, count) }
+        if count > 0 {
+            replay.log(.error, "Entries were parked as dead letters", at: first.position, summary ?? reason, count)
+        }
         return count
     }
 
-    /// Under the policy `parkKey`, makes dead letters of the entries at the head of the queue whose key already has
-    /// one.
+    /// Makes dead letters of the entries at the head of the queue whose key already has one, except under `park`.
     ///
     /// It returns false if the first entry has no such key. It then truncates `head` before the first entry that has
     /// one, so that this entry is not sent.
     func parkEntriesWithParkedKeys(_ head: inout ReplayStore.Head) async throws(HoldfastError) -> Bool {
-        guard snapshot.settings.exhaustion == .parkKey else {
-            parked = nil
+        let holdsBackKeys = snapshot.settings.exhaustion.holdsBackKeys
+        guard holdsBackKeys, snapshot.row.counters.dead > 0 else {
+            (parked, heldBackAt) = (nil, holdsBackKeys ? snapshot.row.parkedTotal : nil)
             return false
         }
         let keys = try await parkedKeys()
@@ -77,12 +80,12 @@ extension ReplayLoop {
             if let known, known.counters == counters { return known }
             var keys: Set<[UInt8]> = []
             try view.deadLetters(of: region) { (letter) throws(HoldfastError) in
-                keys.insert(letter.write.key)
+                if !letter.isLateWrite { keys.insert(letter.write.key) }
                 return true
             }
             return (counters, keys)
         }
-        parked = (counters, keys)
+        (parked, heldBackAt) = ((counters, keys), counters[0] &+ counters[1])
         return keys
     }
 }

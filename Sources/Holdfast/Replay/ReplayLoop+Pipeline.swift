@@ -134,6 +134,11 @@ extension ReplayLoop {
     private func acknowledgeDelivered(_ window: inout SendWindow) async throws(HoldfastError) {
         let done = window.acknowledgeable(at: elapsed)
         guard let last = done.last else { return }
+        for flight in done { noteMissingWrite(flight.batch) }
+        // One acknowledgement reports for all of these batches, so any missing receipt must show in it.
+        if done.contains(where: { $0.batch.response?.withLock(\.hasReceipt) == false }) {
+            last.batch.response?.withLock { $0.hasReceipt = false }
+        }
         try await acknowledge(last.batch)
         for flight in done {
             guard let attempt = flight.result.attempt.withLock({ $0 }) else { continue }
@@ -168,7 +173,7 @@ extension ReplayLoop {
         let isReused = queues.ownStore == nil && elapsed - recent.at < Self.snapshotReuseMilliseconds
         if !isReused {
             guard let newest = try? await replay.snapshot() else { return .drain }
-            recent = (newest, elapsed)
+            (recent, deliveries) = ((newest, elapsed), newest.deliveries)
             publishPace(queued: newest.row.entries)
         }
         let (row, position) = (recent.snapshot.row, last.batch.through + 1)

@@ -17,13 +17,18 @@ extension ReplayLoop {
     /// Handles a rejected batch: bisects it to find the bad entry, or counts an attempt if it has only one entry.
     ///
     /// After the last attempt, it pauses the replay or parks the entry, as the settings say.
-    func handleRejection(of batch: ReplayBatch, reason: String) async throws(HoldfastError) {
+    func handleRejection(of batch: ReplayBatch, reason: SendFailure) async throws(HoldfastError) {
         let counted = snapshot.row.attempts + 1
+        // The count of attempts is stored after every rejection anyway.
+        if snapshot.settings.attemptsMax == nil || batch.entries.count == 1 {
+            let isFirst = deliveries.failure?.position != batch.first
+            await store(reason, at: batch.first, isUrgent: isFirst || counted == snapshot.settings.attemptsMax)
+        }
         guard let most = snapshot.settings.attemptsMax else {
             pace.recordFailure(at: elapsed)
             let longest = snapshot.settings.backoffMaxMilliseconds(after: pace.failures)
             startBackoff(atMost: longest, after: reason)
-            guard snapshot.countedRejection.map({ reason.contains($0) }) ?? true else { return }
+            guard snapshot.countedRejection.map({ reason.text.contains($0) }) ?? true else { return }
             return try await recordAttempts(counted, of: batch)
         }
         if batch.first > suspectThrough { acceptsOthers = false }
@@ -47,18 +52,30 @@ extension ReplayLoop {
         switch snapshot.settings.exhaustion {
         case .halt:
             wait.skip()
-            replay.log(.error, "The replay is paused: an entry reached the attempt limit", at: batch.first, reason)
+            replay.log(
+                .error,
+                "The replay is paused: an entry reached the attempt limit",
+                at: batch.first,
+                reason.summary
+            )
             try await recordAttempts(counted, of: batch)
-            let why = "position \(batch.first) was refused \(counted) times: \(reason)"
+            let why = "position \(batch.first) was refused \(counted) times: \(reason.summary)"
             try await queues.commit(.pause(region, reason: why, until: nil))
         case .park, .parkKey:
             // Pause the replay, if that is due, before parking the entry, so that a crash between the two steps cannot
             // skip the pause.
             let resolvedCount = snapshot.row.counters.retried &+ snapshot.row.counters.dropped
-            try await pauseIfAllAreRejected(batch, resolvedCount: resolvedCount, reason: reason)
+            try await pauseIfAllAreRejected(batch, resolvedCount: resolvedCount, reason: reason.summary)
             // An entry of the primary's backlog stays queued, and is sent again after the backoff.
             let count =
-                try await park(batch.entries, queue: batch.queue, cause: .attempts, attempts: counted, reason: reason)
+                try await park(
+                    batch.entries,
+                    queue: batch.queue,
+                    cause: .attempts,
+                    attempts: counted,
+                    reason: reason.text,
+                    summary: reason.summary
+                )
             if count > 0 { wait.skip() }
         }
     }
@@ -99,7 +116,7 @@ extension ReplayLoop {
             + "fault: an expired token, a wrong address, a missing schema. Those \(series.count) are dead letters; "
             + "all others wait. Once the region works, queue them again with 'holdfast dlq retry STORE --region "
             + "\(region) --all', then resume. If the writes are at fault, resume: up to \(most * 10) in a row are "
-            + "parked then. The region said: \(reason)"
+            + "parked then. The last error: \(reason)"
         try await queues.commit(.pause(region, reason: why, until: nil))
     }
 

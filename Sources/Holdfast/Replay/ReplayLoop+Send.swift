@@ -20,32 +20,62 @@ extension ReplayLoop {
 
     /// Handles the outcome of an attempt: acknowledges the batch, or prepares the retry.
     func handleOutcome(of attempt: ReplaySend.Attempt, batch: ReplayBatch) async throws(HoldfastError) {
+        if attempt.outcome.failure != nil { recordFailureOfAppend(attempt, batch) }
         switch attempt.outcome {
         case .givenBack: return
         case .interrupted:
             attempts += 1
             wait.skip()
         case .delivered:
+            noteMissingWrite(batch)
             try await acknowledge(batch)
             await recordDelivery(batch, attempt)
             updateThroughput(of: batch.entries.count, sentAt: attempt.started)
         case .unavailable(let unavailable):
             attempts += 1
             await handleUnavailable(unavailable, attempt, batch)
+            await store(SendFailure(unavailable), at: batch.first)
         case .declined(let declined):
             attempts += 1
             guard declines.admit() != nil else { return }
             let message = "The region declined a batch; retrying it smaller, uncompressed or unpipelined"
             replay.log(.notice, message, at: batch.first, declined.description, UInt64(batch.entries.count))
         case .misdirected(let reason):
-            replay.status.withLock { $0.lastError = reason }
+            replay.status.withLock { $0.lastError = reason.text }
             replay.metrics.countFailure()
-            replay.log(.error, "The replay is paused: the region's address is wrong", at: batch.first, reason)
-            try await queues.commit(.pause(region, reason: reason, until: nil))
+            replay.log(.error, "The replay is paused: the region's address is wrong", at: batch.first, reason.summary)
+            try await queues.commit(.pause(region, reason: reason.text, until: nil))
         case .refused(let reason):
             attempts += 1
             try await handleRejection(of: batch, reason: reason)
             replay.clearStoreError()
+        }
+    }
+
+    /// Lets ``splitting`` judge a failed send.
+    private func recordFailureOfAppend(_ attempt: ReplaySend.Attempt, _ batch: ReplayBatch) {
+        let heartbeats = queues.heartbeats.version(of: region)
+        // A closure cannot be probed, so only its errors tell an overload from an outage.
+        let isAlive = replay.probes == nil || heartbeatsAtFailure.map { $0 != heartbeats } ?? false
+        heartbeatsAtFailure = heartbeats
+        let isLate = attempt.milliseconds >= snapshot.settings.timeoutMilliseconds
+        let count = batch.entries.count
+        switch splitting.recordFailure(
+            of: batch.entries,
+            attempt.outcome,
+            isAlive: isAlive,
+            isLate: isLate,
+            at: elapsed
+        ) {
+        case .split:
+            let reason = "The region commits it in parts. Raise the receiver's limits to avoid that."
+            replay.log(.warning, "An append is too large for the region", at: batch.first, reason, UInt64(count))
+        case .undecided:
+            let reason =
+                "It is sent whole. If it is too large for the region, split it with 'holdfast region replay STORE "
+                + "--region \(region) --batch-entries \(count / 2)'."
+            replay.log(.warning, "A large append keeps failing", at: batch.first, reason, UInt64(count))
+        case nil: break
         }
     }
 
@@ -55,6 +85,7 @@ extension ReplayLoop {
         let repeated =
             batch.first <= sentThrough ? min(batch.through, sentThrough) - batch.first + 1 : 0
         sentThrough = max(sentThrough, batch.through)
+        splitting.recordSend(batch.entries)
         let now = elapsed
         pace.chargeRateLimits(entries: count, bytes: batch.entries.rawBytes, at: now)
         replay.metrics.recordSend(count, repeated: repeated)
@@ -82,6 +113,8 @@ extension ReplayLoop {
     func acknowledge(_ batch: ReplayBatch) async throws(HoldfastError) {
         while true {
             do throws(HoldfastError) {
+                // After the acknowledgement, the region would be asked only for a write that it has.
+                try await recordMissingWrite()
                 try await queues.commit(.acknowledge(region, through: batch.through, batch: batch.sent, ifEpoch: nil))
                 return
             } catch {
@@ -105,7 +138,10 @@ extension ReplayLoop {
         wait.succeeded()
         replay.isRetryWanted.store(false, ordering: .relaxed)
         replay.clearStoreError()
-        pace.succeeded(entries: batch.entries.count, bytes: batch.entries.rawBytes, after: milliseconds, at: elapsed)
+        let (count, bytes) = (batch.entries.count, batch.entries.rawBytes)
+        pace.succeeded(entries: count, allowed: batch.allowedCount, bytes: bytes, after: milliseconds, at: elapsed)
+        splitting.recordDelivery(size: SizeLimit.size(entries: count, bytes: bytes))
+        heartbeatsAtFailure = nil
         if let interval = pace.limit.interval { replay.probes?.yield(milliseconds: Int64(interval)) }
         replay.metrics.recordDelivery(milliseconds: milliseconds)
         let now = queues.now
@@ -152,7 +188,7 @@ extension ReplayLoop {
                 pace.refused(entries: entries, bytes: bytes, retryAfter: asked, at: elapsed),
                 queues.suspectAfterMilliseconds / 3
             )
-            startBackoff(atLeast: most - most / 4, atMost: most, after: cause.description, cause)
+            startBackoff(atLeast: most - most / 4, atMost: most, after: SendFailure(cause), cause)
             // A heartbeat does not show that the limit has room again.
             wait.ignoreHeartbeats()
         } else {
@@ -178,7 +214,7 @@ extension ReplayLoop {
         if !isLate, !isOverloaded {
             most = min(most, Self.attemptEveryMilliseconds, max(1, queues.suspectAfterMilliseconds / 4))
         }
-        startBackoff(atMost: most, after: unavailable.description, unavailable)
+        startBackoff(atMost: most, after: SendFailure(unavailable), unavailable)
         // An overloaded region keeps sending heartbeats. Mark those that arrived during the send as seen, so that only
         // a later one can end the backoff.
         if !unavailable.isUnreachable { heartbeatsSeen = queues.heartbeats.version(of: region) }
@@ -190,7 +226,7 @@ extension ReplayLoop {
     func startBackoff(
         atLeast least: Int64 = 0,
         atMost most: Int64,
-        after reason: String,
+        after reason: SendFailure,
         _ unavailable: RegionUnavailable? = nil
     ) {
         wait.begin(max(pace.settings.backoffMinMilliseconds, .random(in: least...most)), for: unavailable, at: elapsed)
@@ -198,10 +234,10 @@ extension ReplayLoop {
     }
 
     /// Counts and logs a failed send.
-    func reportFailure(_ reason: String) {
+    func reportFailure(_ reason: SendFailure) {
         let now = elapsed
         replay.metrics.countFailure()
-        replay.status.withLock { $0.lastError = reason }
+        replay.status.withLock { $0.lastError = reason.text }
         // A region can be down for hours, or fail every third request. So log only the 1st, 2nd, 4th, 8th and so on of
         // consecutive failures, and each of those at most once a minute.
         let failures = pace.failures
@@ -211,7 +247,10 @@ extension ReplayLoop {
         replay.log(
             .warning,
             "A send failed; retrying",
-            ["holdfast.failures": "\(failures)", "holdfast.error": "\(reason)"]
+            [
+                "holdfast.failures": "\(failures)", "holdfast.position": "\(attemptsAt)",
+                "holdfast.error": "\(reason.summary)",
+            ]
         )
     }
 

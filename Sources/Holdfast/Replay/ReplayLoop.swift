@@ -38,7 +38,18 @@ final class ReplayLoop {
     var acceptsOthers = false
     /// The highest position that this replay has sent; sending an entry up to it again counts as a redelivery.
     var sentThrough: UInt64 = 0
-    /// The keys of the dead letters, which the policy `parkKey` needs; nil until they are read.
+    var splitting = AppendSplitting()
+    /// The record of the region's deliveries, which a pipeline reads more often than ``snapshot``.
+    var deliveries = DeliveryRecord() {
+        didSet { replay.probes?.deliveries.withLock { [deliveries] in $0 = deliveries } }
+    }
+    /// The last failure that this replay has stored, and when.
+    var storedFailure: (position: UInt64, summary: String, at: Int64)?
+    /// The region's heartbeat count at the last failed send.
+    var heartbeatsAtFailure: UInt64?
+    /// See ``DeliveryReport/heldBackAt``.
+    var heldBackAt: UInt64?
+    /// The keys that the dead letters hold back; nil until they are read.
     ///
     /// They are read again when the queue's counters differ from `counters`.
     var parked: (counters: [UInt64], keys: Set<[UInt8]>)?
@@ -70,7 +81,7 @@ final class ReplayLoop {
 
     /// Adapts the state to a new snapshot of the same queue.
     func beginStep(with snapshot: Snapshot) {
-        self.snapshot = snapshot
+        (self.snapshot, deliveries) = (snapshot, snapshot.deliveries)
         // Cancel the backoff on a pause or on new settings, so that the resume or the settings take effect at once.
         if snapshot.row.isPaused || snapshot.settings != pace.settings { wait.skip() }
         pace.set(snapshot.settings)
@@ -86,6 +97,7 @@ final class ReplayLoop {
 
     /// Waits, or sends the head of the queue and acts on the outcome.
     func step() async throws(HoldfastError) {
+        try await recordMissingWrite()
         guard let reading = try await waitOrRead() else { return }
         if let target = pipelineTarget { return try await runPipeline(reading, to: target) }
         let batch = batch(of: reading.head)
@@ -183,15 +195,45 @@ final class ReplayLoop {
         // once it is at the head of the queue.
         if position != nil, head.entries.count == 1, head.entries.rawBytes > bytes { return nil }
         if sizeMax < .max { head.entries = head.entries.prefix(size: sizeMax) }
+        head.allowedCount = head.entries.count
+        if let whole = head.entries.wholeAppends, snapshot.log == nil {
+            head.entries = whole
+        } else if let append = try await wholeAppend(startingWith: head, from: position) {
+            // It exceeds the limits, so it goes only when nothing else is in flight.
+            guard position == nil else { return nil }
+            head = append
+        }
         return Reading(head: head, reservation: reservation, end: row.nextPosition)
+    }
+
+    /// Reads the whole of an append that exceeds the current limits; nil if it is to be split.
+    private func wholeAppend(startingWith part: ReplayStore.Head, from position: UInt64?) async throws(HoldfastError)
+        -> ReplayStore.Head?
+    {
+        // Each entry of a write-ahead log is a transaction of its own.
+        guard snapshot.log == nil, !part.entries.isEmpty, !isBisecting,
+            !splitting.isSplit(at: part.entries.firstPosition)
+        else { return nil }
+        var head = try await queues.readHead(
+            region,
+            from: position,
+            entriesMax: Int(snapshot.settings.batchEntriesMax),
+            bytesMax: Int(snapshot.settings.batchBytesMax)
+        )
+        guard let append = head.entries.firstAppend, !splitting.isTooLarge(append, at: elapsed) else { return nil }
+        head.entries = append
+        return head
     }
 
     /// Makes a batch of the entries; without `attempt`, they are at the head of the queue.
     func batch(of head: ReplayStore.Head, attempt: Int? = nil) -> ReplayBatch {
         let epoch = queues.ownStore?.epoch ?? head.epoch
-        return ReplayBatch(region: region, attempt: attempt ?? Int(attempts) + 1, head: head, epoch: epoch) {
+        var batch = ReplayBatch(region: region, attempt: attempt ?? Int(attempts) + 1, head: head, epoch: epoch) {
             [queues, claim] (batch) async throws(HoldfastError) in try await queues.acknowledge(batch, claim: claim)
         }
+        (batch.deliveries, batch.receipts, batch.heldBackAt) = (deliveries, snapshot.settings.receipts, heldBackAt)
+        batch.response = Lock(ReplayBatch.Response())
+        return batch
     }
 
     /// The target, if it supports pipelining and the queue allows it.

@@ -7,24 +7,24 @@ struct ReplaySend: Sendable {
     enum Outcome: Sendable {
         case delivered
         /// The region refused the batch.
-        case refused(String)
+        case refused(SendFailure)
         /// The region is unavailable or overloaded; the entries are not at fault.
         case unavailable(RegionUnavailable)
         /// The region has declined the size, the encoding or the order of the batch; the entries are not at fault.
         case declined(BatchDeclined)
         /// The region's address is wrong; a retry does not help.
-        case misdirected(String)
+        case misdirected(SendFailure)
         /// The region may be back, so the send was cancelled in order to retry it.
         case interrupted
         /// The send was cancelled because the service is shutting down; the batch stays queued.
         case givenBack
 
         /// Why the send failed; nil if it succeeded or was cancelled.
-        var failure: String? {
+        var failure: SendFailure? {
             switch self {
             case .refused(let reason), .misdirected(let reason): reason
-            case .unavailable(let unavailable): unavailable.description
-            case .declined(let declined): declined.description
+            case .unavailable(let unavailable): SendFailure(unavailable)
+            case .declined(let declined): SendFailure(declined)
             case .delivered, .interrupted, .givenBack: nil
             }
         }
@@ -114,8 +114,8 @@ struct ReplaySend: Sendable {
         if Task.isCancelled || stop.isEnded && error is CancellationError { return .givenBack }
         if let unavailable = error as? RegionUnavailable { return .unavailable(unavailable) }
         if let declined = error as? BatchDeclined { return .declined(declined) }
-        if let misdirected = error as? ReplayMisdirected { return .misdirected(misdirected.description) }
-        return .refused("\(error)")
+        if let misdirected = error as? ReplayMisdirected { return .misdirected(SendFailure(misdirected)) }
+        return .refused(SendFailure(error))
     }
 
     /// Sleeps; returns false if the task was cancelled first.
@@ -130,7 +130,7 @@ extension RegionUnavailable {
         let advice = batch?.largeWriteNote.map {
             ". \($0); if the link is too slow for that, raise 'region replay --timeout' (timeoutMs)"
         }
-        return Self("no response within \(milliseconds) ms" + (advice ?? ""))
+        return Self(own: "no response within \(milliseconds) ms" + (advice ?? ""))
     }
 }
 

@@ -27,7 +27,8 @@ public import ServiceLifecycle
 /// If the region's rate limiter refuses a batch, throw ``RegionUnavailable`` with a `retryAfterMilliseconds`, which may
 /// be 0. The service then spaces its sends, and reduces the batches only if waiting does not help.
 ///
-/// A batch can end in the middle of an append, so only a single write is certain to arrive as a whole.
+/// A batch ends between two appends, unless one is too large; see `Documentation/DeliveryProtocol.md`. The log names
+/// only the type of an error that the closure throws, because its text can quote your data.
 public typealias ReplaySink = @Sendable (_ batch: ReplayBatch) async throws -> Void
 
 /// The error that a ``ReplaySink`` throws when the region cannot be reached or is overloaded.
@@ -55,6 +56,7 @@ public struct RegionUnavailable: Error, Sendable, Hashable, CustomStringConverti
     package var mayBeLimit = false
     /// The status of the response to a lease request, by which its failures are told apart.
     package var status: Int?
+    package var summary: String?
 
     /// Whether the region may have refused the request because of its load.
     var isRefusal: Bool { !isUnreachable && (mayBeLimit || retryAfterMilliseconds != nil) }
@@ -75,6 +77,7 @@ public struct RegionUnavailable: Error, Sendable, Hashable, CustomStringConverti
 public struct ReplayMisdirected: Error, Sendable, Hashable, CustomStringConvertible {
     /// The problem with the region's address or setup, and what to do about it, as text for operators.
     public var description: String
+    package var summary: String?
 
     /// Creates an error whose description becomes the reason for the pause of the replay.
     public init(_ description: String) { self.description = description }
@@ -162,7 +165,7 @@ public final class ReplayService: Sendable {
         self.init(
             queues,
             sinks: targets.mapValues { target in { batch in try await target.send(batch) } },
-            probes: targets.mapValues { target in { try await target.probeForDelay() } },
+            probes: targets.mapValues { target in { try await target.probeResponse(naming: $0) } },
             targets: targets,
             graceMilliseconds: graceMilliseconds
         )
@@ -176,7 +179,7 @@ public final class ReplayService: Sendable {
     package init(
         _ queues: any ReplayQueues,
         sinks: [RegionID: ReplaySink],
-        probes: [RegionID: @Sendable () async throws -> Int64?] = [:],
+        probes: [RegionID: RegionProbe] = [:],
         targets: [RegionID: any ReplayTarget] = [:],
         graceMilliseconds: Int64
     ) {
@@ -187,7 +190,7 @@ public final class ReplayService: Sendable {
                 queues,
                 region,
                 sink: sink,
-                probes: probes[region].map { ReplayProbes(queues, region, $0) },
+                probe: probes[region],
                 target: targets[region],
                 stop: stop,
                 graceMilliseconds: graceMilliseconds

@@ -30,7 +30,9 @@ public protocol ReplayTarget: Sendable {
 extension ReplayTarget {
     /// Throws ``ReplayMisdirected``: a target must implement this to support write-ahead replication.
     public func exchange(_ message: [UInt8], for batch: ReplayBatch?) async throws -> [UInt8] {
-        throw ReplayMisdirected("\(Self.self) cannot deliver a write-ahead log. Implement 'exchange', or use HTTPSink.")
+        throw ReplayMisdirected(
+            own: "\(Self.self) cannot deliver a write-ahead log. Implement 'exchange', or use HTTPSink."
+        )
     }
 
     /// The target itself.

@@ -105,7 +105,9 @@ struct WALResponse: Sendable {
                 return response
             }
         } catch {
-            throw RegionUnavailable("the route must respond with the bytes that ReplicatedDatabase.receive returns")
+            throw RegionUnavailable(
+                own: "the route must respond with the bytes that ReplicatedDatabase.receive returns"
+            )
         }
     }
 

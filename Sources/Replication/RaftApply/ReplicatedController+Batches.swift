@@ -31,6 +31,7 @@ extension ReplicatedController {
         @Sendable func readHead() async throws(HoldfastError) -> ReplayStore.Head {
             try await replica.wait(for: .local)
             return try await queues.readHead(region, from: nil, entriesMax: max(1, entriesMax), bytesMax: bytesMax)
+                .endingBetweenAppends
         }
         return ReplayBatches(region: region) { () async throws(HoldfastError) in
             // A member that lags would begin with entries that another member has already delivered.

@@ -39,7 +39,7 @@ extension ReplicatedController {
         return Set(try await replica.stateMachine.store.supersededDeadLetters(of: region, selection).replaced)
     }
 
-    /// Returns the positions of the selected dead letters whose key has a queued write that may be newer or older.
+    /// Returns the positions of the selected dead letters whose key may have a newer write.
     ///
     /// - Returns: The positions, including those of the later dead letters of the same keys.
     /// - Throws: `HoldfastError`: the errors of ``Replica/wait(for:)``, `unknownRegion`, `needsSnapshot`, `closed` or
@@ -59,13 +59,15 @@ extension ReplicatedController {
     /// After an error, `HoldfastError/count` is the number that are known to have been requeued.
     ///
     /// - Returns: How many were queued.
-    /// - Throws: `HoldfastError`: a refusal, or an error of the proposal, such as `outcomeUnknown`.
+    /// - Throws: `HoldfastError`: `illegalTransition` if an old value could overwrite a newer one and `force` is not
+    ///   set, another refusal, or an error of the proposal, such as `outcomeUnknown`.
     @discardableResult
     public func retryDeadLetters(
         _ region: RegionID,
-        _ selection: DeadLetterSelection = .all
+        _ selection: DeadLetterSelection = .all,
+        force: Bool = false
     ) async throws(HoldfastError) -> UInt64 {
-        try await resolveDeadLetters(region, selection) { .retryDead(region, $0, below: $1) }
+        try await ReplicatedQueues(self).retryDeadLetters(region, selection, force: force)
     }
 
     /// Drops dead letters: they count as dropped, and their positions are recorded as lost entries.

@@ -109,7 +109,12 @@ final class SharedAppends: Sendable {
         guard !calls.isEmpty else { return }
         // Propose in a separate task, so that cancelling one caller does not cancel the appends of the other callers.
         Task.onPreferredExecutor {
-            let outcome = await self.propose(calls.flatMap(\.writes), to: calls[0].target)
+            var writes: [OutstandingWrite] = []
+            for call in calls where !call.writes.isEmpty {
+                writes += call.writes
+                writes[writes.count - 1].endsAppend = true
+            }
+            let outcome = await self.propose(writes, to: calls[0].target)
             self.finishCommand(callers: calls.count, sentAt: now)
             await self.complete(calls, with: outcome)
         }

@@ -11,6 +11,8 @@ package struct BlockHeader: Sendable, Hashable {
     package var skipped: [Bool]?
     /// How many entries the frame has, including skipped ones.
     package var frameEntries: Int
+    /// The boundaries of the appends among the entries that are not skipped.
+    package var continuations = Continuations()
     package var store: StoreID
     package var queue: UInt32
     package var firstPosition: UInt64
@@ -33,6 +35,7 @@ package struct BlockHeader: Sendable, Hashable {
     package var size: Int {
         Self.fixedSize + (dictionary == nil ? 0 : Self.dictionarySize)
             + (skipped == nil ? 0 : Bitmap.size(frameEntries))
+            + (continuations.isEmpty ? 0 : continuations.size(entries))
     }
 
     package static let fixedSize = 68
@@ -83,7 +86,9 @@ extension BlockHeader {
     package func write(_ frame: Span<UInt8>, into output: inout OutputSpan<UInt8>) {
         precondition(frame.count == frameLength, "the header says \(frameLength) bytes, the frame has \(frame.count)")
         output.append(Self.format)
-        output.append((isCompressed ? 1 : 0) | (skipped == nil ? 0 : 2) | (dictionary == nil ? 0 : 4))
+        let form = continuations.isEmpty ? .none : continuations.form(entries)
+        let flags: UInt8 = (isCompressed ? 1 : 0) | (skipped == nil ? 0 : 2) | (dictionary == nil ? 0 : 4)
+        output.append(flags | form.rawValue << 3)
         output.append(bigEndian: UInt16(frameEntries))
         output.append(bigEndian: store.high)
         output.append(bigEndian: store.low)
@@ -98,6 +103,10 @@ extension BlockHeader {
         if let dictionary { output.append(bigEndian: dictionary) }
         if let skipped {
             let bitmap = Bitmap.pack(skipped)
+            output.append(copying: bitmap.span)
+        }
+        if form == .bitmap {
+            let bitmap = continuations.encoded(entries)
             output.append(copying: bitmap.span)
         }
         output.append(copying: frame)
@@ -162,7 +171,7 @@ extension BlockHeader {
         let format = try reader.byte("block format")
         guard format == Self.format else { throw FormatError("block format \(format) is unknown") }
         let flags = try reader.byte("block flags")
-        guard flags & ~7 == 0, flags & 5 != 4 else { throw FormatError("block flags \(flags) are unknown") }
+        guard flags & ~31 == 0, flags & 5 != 4 else { throw FormatError("block flags \(flags) are unknown") }
         isCompressed = flags & 1 != 0
         frameEntries = Int(try reader.number(UInt16.self, "entries"))
         store = StoreID(high: try reader.number(UInt64.self, "store"), low: try reader.number(UInt64.self, "store"))
@@ -185,6 +194,7 @@ extension BlockHeader {
         guard entries > 0, firstPosition > 0, firstPosition <= UInt64.max - UInt64(frameEntries) else {
             throw FormatError("a block cannot have \(entries) entries at position \(firstPosition)")
         }
+        if flags >> 3 != 0 { continuations = try Continuations(form: flags >> 3, count: entries, &reader) }
         guard frameLength == reader.remaining || allowsPadding else { throw FormatError("the frame length is wrong") }
         guard (1...FrameContent.bytesMax).contains(contentLength), isCompressed || contentLength == frameLength else {
             throw FormatError("the content length \(contentLength) is wrong")

@@ -18,10 +18,16 @@ package enum FrameContent {
     package struct Entry: Sendable, Hashable {
         package var write: OutstandingWrite
         package var enqueuedAt: Timestamp
+        /// Whether the next entry belongs to the same append; a block stores this in its header, not in the frame.
+        package var continues = false
 
         package init(write: OutstandingWrite, enqueuedAt: Timestamp) {
             self.write = write
             self.enqueuedAt = enqueuedAt
+        }
+
+        package init(_ entry: QueueEntry) {
+            (write, enqueuedAt, continues) = (entry.write, entry.enqueuedAt, entry.continues)
         }
     }
 

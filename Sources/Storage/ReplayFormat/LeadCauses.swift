@@ -15,7 +15,7 @@ package struct LeadCause: Sendable, Hashable {
         (self.caller, self.reason) = (Self.truncated(caller), Self.truncated(reason))
     }
 
-    static func truncated(_ text: String) -> String {
+    static func truncated(_ text: String, to bytesMax: Int = bytesMax) -> String {
         var bytes = 0
         return String(
             text.prefix { character in

@@ -9,6 +9,8 @@ public struct NewWrite: Sendable, Hashable {
     public var key: [UInt8]
     /// What the write does to the key.
     public var kind: OutstandingWrite.Kind
+    /// See ``OutstandingWrite/endsAppend``.
+    package var endsAppend = false
     /// The new value; at most ``OutstandingWrite/valueSizeMax`` bytes.
     public var value: [UInt8]
     /// When the write was made, for receivers that resolve conflicts by time; nil if unknown.
@@ -56,7 +58,7 @@ extension NewWrite {
     /// Assigns identities to `writes`: the first gets `first`, and each further one gets the next sequence number.
     package static func numbered(_ writes: [Self], from first: WriteIdentity) -> [OutstandingWrite] {
         writes.enumerated().map { index, write in
-            OutstandingWrite(
+            var numbered = OutstandingWrite(
                 origin: first.origin,
                 incarnation: first.incarnation,
                 sequence: first.sequence + UInt64(index),
@@ -66,6 +68,8 @@ extension NewWrite {
                 timestamp: write.timestamp,
                 clock: write.clock
             )
+            numbered.endsAppend = write.endsAppend
+            return numbered
         }
     }
 }

@@ -25,6 +25,8 @@ public struct OutstandingWrite: Sendable, Hashable {
     public var key: [UInt8]
     /// What the write does to the key.
     public var kind: Kind
+    /// Whether an append ends with this write although its call has more, because the call combines several appends.
+    package var endsAppend = false
     /// The new value; at most ``valueSizeMax`` bytes.
     public var value: [UInt8]
     /// When the origin made the write, for receivers that resolve conflicts by time; nil if unknown.
@@ -138,11 +140,25 @@ public struct QueueEntry: Sendable, Hashable {
     public var enqueuedAt: Timestamp
     /// The write itself.
     public var write: OutstandingWrite
+    /// Whether the next entry of the queue belongs to the same append.
+    package var continues = false
 
     /// Creates an entry.
     public init(position: UInt64, enqueuedAt: Timestamp, write: OutstandingWrite) {
         self.position = position
         self.enqueuedAt = enqueuedAt
         self.write = write
+    }
+
+    /// Whether both have the same write at the same position and time.
+    public static func == (lhs: Self, rhs: Self) -> Bool {
+        lhs.position == rhs.position && lhs.enqueuedAt == rhs.enqueuedAt && lhs.write == rhs.write
+    }
+
+    /// Hashes the parts that `==` compares.
+    public func hash(into hasher: inout Hasher) {
+        hasher.combine(position)
+        hasher.combine(enqueuedAt)
+        hasher.combine(write)
     }
 }

@@ -15,6 +15,7 @@ public struct QueueEntries: Sendable, Equatable, RandomAccessCollection {
         var index: Int
         /// The queue position of this part's first entry.
         var position: UInt64
+        var continuations: Continuations
     }
 
     private var parts: [Part] = []
@@ -36,7 +37,8 @@ public struct QueueEntries: Sendable, Equatable, RandomAccessCollection {
                 .prefix { entry, offset in entry.position &- first == offset }.map(\.0)
             let (writes, times) = (run.map(\.write), run.map(\.enqueuedAt))
             let frame = FrameEntries(writes.span, enqueuedAt: times.span)
-            parts.append(Part(entries: frame, start: 0, index: endIndex, position: first))
+            let continuations = Continuations(run.lazy.map(\.continues))
+            parts.append(Part(entries: frame, start: 0, index: endIndex, position: first, continuations: continuations))
             endIndex += run.count
             bytes += frame.rawBytes
         }
@@ -46,11 +48,34 @@ public struct QueueEntries: Sendable, Equatable, RandomAccessCollection {
     public subscript(index: Int) -> QueueEntry {
         let part = parts[part(of: index)]
         let slot = part.start + index - part.index
-        return QueueEntry(
+        var entry = QueueEntry(
             position: part.position + UInt64(index - part.index),
             enqueuedAt: part.entries.enqueuedAt(slot),
             write: part.entries.write(slot)
         )
+        entry.continues = part.continuations[slot]
+        return entry
+    }
+
+    /// Whether the append of an entry continues after it.
+    package func continues(after index: Int) -> Bool {
+        let part = parts[part(of: index)]
+        return part.continuations[part.start + index - part.index]
+    }
+
+    /// The entries up to the end of the last complete append; nil if no append ends here.
+    package var wholeAppends: QueueEntries? {
+        indices.last { !continues(after: $0) }.map { self[startIndex..<$0 + 1] }
+    }
+
+    /// The entries of the first append; nil if it does not end here.
+    package var firstAppend: QueueEntries? { indices.first { !continues(after: $0) }.map { self[startIndex..<$0 + 1] } }
+
+    /// The identity of the last write; nil if there is none.
+    package var lastIdentity: WriteIdentity? {
+        guard !isEmpty else { return nil }
+        let part = parts[part(of: endIndex - 1)]
+        return part.entries.identity(part.start + endIndex - 1 - part.index)
     }
 
     /// A slice of the entries, with the same indices.
@@ -171,7 +196,10 @@ public struct QueueEntries: Sendable, Equatable, RandomAccessCollection {
         }
         if end > start {
             let first = header.firstPosition + UInt64(start)
-            parts.append(Part(entries: entries, start: start, index: endIndex - (end - start), position: first))
+            let index = endIndex - (end - start)
+            parts.append(
+                Part(entries: entries, start: start, index: index, position: first, continuations: header.continuations)
+            )
         }
         return end == entries.count
     }

@@ -62,6 +62,9 @@ package struct RegionRow: Sendable, Hashable {
         return gone.reduce(entries, &+) == counters.accepted
     }
 
+    /// The number of entries that were parked and not dropped since, which changes with every new dead letter.
+    package var parkedTotal: UInt64 { counters.dead &+ counters.retried }
+
     /// The maximum length of `pauseReason`, in bytes of UTF-8.
     package static let pauseReasonMax = 1024
     /// The byte offset of the text of `pauseReason` in the encoded row, directly after its two-byte length.

@@ -5,10 +5,12 @@ private import HoldfastBytes
 /// The settings are persisted in the store, and a change takes effect within a second.
 public struct ReplaySettings: Sendable, Hashable {
     /// What happens to an entry that its region has refused ``attemptsMax`` times.
+    ///
+    /// Except under ``park``, every dead letter holds back its key: later entries with that key become dead letters too.
     public enum Exhaustion: UInt8, Sendable, Hashable, CaseIterable {
         /// Replay to the region is paused and the reason is recorded; nothing is skipped.
         case halt = 0
-        /// The entry becomes a dead letter, and replay continues with the next one.
+        /// The entry becomes a dead letter, and later entries of its key overtake it, so that its retry needs `force`.
         case park = 1
         /// The entry and every later entry with the same key become dead letters, which preserves per-key order.
         case parkKey = 2
@@ -21,6 +23,7 @@ public struct ReplaySettings: Sendable, Hashable {
             case .parkKey: "parkKey"
             }
         }
+        package var holdsBackKeys: Bool { self != .park }
         /// Parses a policy from its ``name``; nil if the name is unknown.
         public init?(name: String) {
             guard let policy = Self.allCases.first(where: { $0.name == name }) else { return nil }
@@ -28,10 +31,20 @@ public struct ReplaySettings: Sendable, Hashable {
         }
     }
 
+    /// Whether a response over HTTP counts as a delivery only with the header `Holdfast-Applied`.
+    public enum Receipts: String, Sendable, Hashable, CaseIterable {
+        /// Receipts are demanded once the URL has given them for ten minutes without exception.
+        case auto
+        /// Receipts are always demanded.
+        case required
+        /// Receipts are never demanded.
+        case off
+    }
+
     /// The maximum number of entries in a batch, at least 1; 256 by default.
     ///
     /// The default is adaptive over HTTP: batches grow beyond 256 entries while there is a backlog. Any other value is
-    /// a fixed limit.
+    /// a fixed limit. An append is certain to stay in one batch only up to this size and ``batchBytesMax``.
     public var batchEntriesMax: UInt32
     /// The maximum size of the keys, values and clocks in a batch, in bytes; 1 MiB by default.
     ///
@@ -56,6 +69,8 @@ public struct ReplaySettings: Sendable, Hashable {
     public var attemptsMax: UInt32?
     /// What happens to an entry after ``attemptsMax`` attempts.
     public var exhaustion: Exhaustion
+    /// Whether the receiver must give a receipt for each batch.
+    public var receipts = Receipts.auto
 
     /// The defaults: no limit for the rate or the attempts.
     public static let standard = Self()
@@ -87,7 +102,9 @@ public struct ReplaySettings: Sendable, Hashable {
         static let entriesRate: UInt8 = 1
         static let bytesRate: UInt8 = 2
         static let attemptsMax: UInt8 = 4
-        static let all: UInt8 = 7
+        static let receiptsRequired: UInt8 = 8
+        static let receiptsOff: UInt8 = 16
+        static let all: UInt8 = 31
     }
 
     /// The fields of a row, without the checksum.
@@ -96,6 +113,7 @@ public struct ReplaySettings: Sendable, Hashable {
         if entriesPerSecondMax != nil { flags |= Flag.entriesRate }
         if bytesPerSecondMax != nil { flags |= Flag.bytesRate }
         if attemptsMax != nil { flags |= Flag.attemptsMax }
+        if receipts != .auto { flags |= receipts == .off ? Flag.receiptsOff : Flag.receiptsRequired }
         var bytes: [UInt8] = [flags]
         bytes.append(bigEndian: batchEntriesMax)
         bytes.append(bigEndian: batchBytesMax)
@@ -138,5 +156,7 @@ public struct ReplaySettings: Sendable, Hashable {
             attemptsMax: flags & Flag.attemptsMax == 0 ? nil : attempts,
             exhaustion: exhaustion
         )
+        if flags & Flag.receiptsRequired != 0 { receipts = .required }
+        if flags & Flag.receiptsOff != 0 { receipts = .off }
     }
 }

@@ -75,6 +75,10 @@ package enum RowRules {
             guard RegionID(utf8: Array(key.dropFirst())) != nil else { break }
             guard let settings = try? ReplaySettings(decoding: fields.span) else { return }
             return try checkRoundTrip(fields, settings.encoded(), "the row of the replay settings")
+        case UInt8(ascii: "d"):
+            guard Key.queueRegion(key) != nil else { break }
+            let record = try DeliveryRecord(decoding: fields.span)
+            return try checkRoundTrip(fields, record.encoded(), "the row of the deliveries")
         case UInt8(ascii: "r"):
             // A region's status row needs no check here: loading the region decodes it, and it has only one valid
             // encoding.

@@ -57,12 +57,17 @@ package struct Superblock: Sendable, Hashable {
     package static let awaitedPrimaryFeature: UInt64 = 16
     /// The feature bit of a store that has recorded its last promotion: older programs cannot read the row `leases`.
     package static let promotionFeature: UInt64 = 256
+    /// The feature bit of the boundaries of appends, of ``DeliveryRecord`` and of the setting for receipts.
+    ///
+    /// Older programs would take them for damage.
+    package static let deliveryFeature: UInt64 = 512
     /// The feature bits that are always written, although a store may not use the features.
     ///
     /// They stand for gaps from removals (8) and from moves (32), start positions (64) and the ``Numbering`` (128).
     package static let constantFeatures: UInt64 = 8 | 32 | 64 | 128
     package static let knownIncompatibleFeatures =
-        journalFeature | leaseFeature | walFeature | awaitedPrimaryFeature | promotionFeature | constantFeatures
+        journalFeature | leaseFeature | walFeature | awaitedPrimaryFeature | promotionFeature | deliveryFeature
+        | constantFeatures
     package static let knownReadCompatibleFeatures: UInt64 = 0
 
     package init(store: StoreID, created: Timestamp) {

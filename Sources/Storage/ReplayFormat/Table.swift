@@ -150,12 +150,22 @@ package enum Key {
     /// The key in `controller` of a value that belongs to no single region.
     package static func controller(_ name: String) -> [UInt8] { Array("m\(name)".utf8) }
 
-    /// Whether a key in `controller` belongs to the failover machine, and not to the replay settings of a queue.
-    package static func isMachine(_ key: [UInt8]) -> Bool { key.first != UInt8(ascii: "p") }
+    /// Whether a key in `controller` belongs to the failover machine, and not to a queue.
+    package static func isMachine(_ key: [UInt8]) -> Bool {
+        key.first != UInt8(ascii: "p") && key.first != UInt8(ascii: "d")
+    }
+
+    /// The region to whose queue a key of the table `controller` belongs; nil for any other key.
+    package static func queueRegion(_ key: [UInt8]) -> RegionID? {
+        isMachine(key) ? nil : RegionID(utf8: Array(key.dropFirst()))
+    }
+
+    /// The key in `controller` of a region's ``DeliveryRecord``.
+    package static func deliveries(_ region: RegionID) -> [UInt8] { [UInt8(ascii: "d")] + region.rawValue.utf8 }
 
     /// The region whose replay settings are stored under this key of the table `controller`; nil for any other key.
     package static func replaySettingsRegion(_ key: [UInt8]) -> RegionID? {
-        isMachine(key) ? nil : RegionID(utf8: Array(key.dropFirst()))
+        key.first == UInt8(ascii: "p") ? queueRegion(key) : nil
     }
 
     /// The key in `controller` of the replay settings of a region's queue.

@@ -37,6 +37,15 @@ package final class AsyncSemaphore: Sendable {
         return try await body()
     }
 
+    /// Takes a slot if that needs no wait.
+    package func acquireIfFree() -> Bool {
+        state.withLock { state in
+            guard state.free > 0 else { return false }
+            state.free -= 1
+            return true
+        }
+    }
+
     /// Takes a slot, which ``release()`` releases.
     ///
     /// - Throws: `CancellationError` if the task is cancelled while it waits.

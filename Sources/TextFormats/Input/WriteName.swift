@@ -2,7 +2,7 @@
 enum WriteName: String, CaseIterable {
     // The most common names come first, because `init?(_:)` searches the cases linearly in this order.
     case origin, incarnation, sequence, key, value, kind, timestampMs
-    case keyBase64, keyHex, valueBase64, valueHex, clock, clockBase64, clockHex
+    case keyBase64, keyHex, valueBase64, valueHex, clock, clockBase64, clockHex, continues
     // These fields describe a queue entry or a dead letter, and are ignored when only the write is decoded.
     case region, position, enqueuedAtMs, cause, attempts, parkedAtMs, reason
 

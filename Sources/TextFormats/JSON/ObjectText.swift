@@ -50,6 +50,7 @@ struct MemberName {
     static let region = Self("region")
     static let position = Self("position")
     static let enqueuedAtMs = Self("enqueuedAtMs")
+    static let continues = Self("continues")
     static let origin = Self("origin")
     static let incarnation = Self("incarnation")
     static let sequence = Self("sequence")

@@ -14,14 +14,22 @@ package enum ValueForm: String, CaseIterable, Sendable {
 
 extension QueueEntry {
     /// The queue entry as a JSON object, with its value encoded in `form`.
-    package func json(_ region: RegionID, _ form: ValueForm) -> JSON {
+    ///
+    /// `continues`: The value of that field; nil leaves it out, for a reader that may not know it.
+    package func json(_ region: RegionID, _ form: ValueForm, continues: Bool? = nil) -> JSON {
         let size = write.key.count + write.clock.count + (form.carriesBytes ? write.value.count : 0)
         var object = ObjectText(capacity: 320 + 2 * size)
         object.add(.region) { $0.append(quoting: region.rawValue) }
         object.add(.position) { $0.append(decimal: position) }
         write.addMembers(to: &object, form)
         object.add(.enqueuedAtMs) { $0.append(decimal: enqueuedAt.milliseconds) }
+        if let continues { object.add(.continues) { $0.append(contentsOf: (continues ? "true" : "false").utf8) } }
         return object.json()
+    }
+
+    /// The entry as a JSON object that has the field `continues` unless its append ends with it.
+    package func jsonWithBoundary(_ region: RegionID, _ form: ValueForm) -> JSON {
+        json(region, form, continues: continues ? true : nil)
     }
 }
 

@@ -68,6 +68,7 @@ extension ReplaySettings {
             ("timeoutMs", timeoutMilliseconds.json), ("attemptsMax", attemptsMax.json),
             ("exhausted", exhaustion.name.json),
             ("backoffBaseMs", backoffBaseMilliseconds.json), ("backoffMaxMs", backoffMaxMilliseconds.json),
+            ("receipts", receipts.rawValue.json),
         ])
     }
 
@@ -85,5 +86,6 @@ extension ReplaySettings {
             attemptsMax: try members.optional("attemptsMax"),
             exhaustion: try members.choice("exhausted", by: \.name) ?? usual.exhaustion
         )
+        receipts = try members.choice("receipts", by: \.rawValue) ?? usual.receipts
     }
 }

@@ -48,7 +48,8 @@ ROWS = (
     ("controller", rb"mleases", "i64 i64 u64 0-63 rest"),
     ("controller", rb"mwal", "hash u64 u64 u64 0-1 rest"),
     ("controller", rb"r" + NAME, "0-3 0-3 i64"),
-    ("controller", rb"p" + NAME, "0-7 u32 u32 u32 u64 u32 u32 u32 u32 0-2"),
+    ("controller", rb"p" + NAME, "0-23 u32 u32 u32 u64 u32 u32 u32 u32 0-2"),
+    ("controller", rb"d" + NAME, "u32 0-1 rest"),
     ("history", rb".{8}", "1-15 i64 names names names u64 u64 u64 i64 u64 0-7"),
     ("dictionaries", rb"(?!\0{4}).{4}[\0\1]", "rest"),
     ("raft", rb".*", "rest"))
@@ -236,7 +237,7 @@ def check_superblock(store):
     require(b"format" in pairs, incomplete if b"incomplete" in pairs else "the superblock has no row 'format'")
     row = store.row("superblock", b"format", pairs[b"format"])
     version, incompatible = row.u32(), row.u64()  # Other versions may have other fields after these
-    require(version == 1 and not incompatible & ~0x1ef, f"it has version {version} and features {incompatible:#x}, known are 1 and 0x1ef")
+    require(version == 1 and not incompatible & ~0x3ef, f"it has version {version} and features {incompatible:#x}, known are 1 and 0x3ef")
     require(b"incomplete" not in pairs, incomplete)
     rows = dict(store.rows("superblock"))
     require(rows.keys() >= {b"format", b"store", b"mode", b"queues"}, "rows of the superblock are missing")
@@ -320,7 +321,7 @@ def read_block(key, value, uuid, queue, dictionaries, what):
     block = Fields(value[:-8], what)
     block.require(len(value) >= 76, "it has less than 76 bytes")
     block.require(xxhash.xxh3_64_digest(value[:-8]) == value[-8:], "its checksum is wrong")
-    _, flags, count = block.code(1, 1), block.code(0, 7), block.u16()
+    _, flags, count = block.code(1, 1), block.code(0, 31), block.u16()
     block.require(1 <= count <= 256, f"a frame of {count} entries")
     block.require((block.hash(), block.u32()) == (uuid, queue), "it belongs to another store or queue")
     first, chain_before, first_enqueued_at = block.u64(), block.hash(), block.i64()
@@ -332,6 +333,8 @@ def read_block(key, value, uuid, queue, dictionaries, what):
     block.require(number is None or number in dictionaries, f"the dictionary {number} is not there")
     skipped = block.bitmap(count) if flags & 0x02 else [False] * count
     block.require(not all(skipped), "all of its entries are skipped")
+    if flags >> 3 == 1:
+        block.bitmap(skipped.count(False))  # The boundaries of the appends
     content = block.bytes(frame_length)
     block.end()
     if flags & 0x01:

@@ -38,8 +38,8 @@ class Region(http.server.BaseHTTPRequestHandler):
         headers = {name.lower(): value for name, value in self.headers.items()}
         note("probes", json.dumps({"path": self.path, "headers": headers}).encode() + b"\n")
         word = self.path.strip("/")
-        if word == "gate":
-            self.gate(b"")
+        if word in ("gate", "scripted"):
+            getattr(self, word)(b"")
         elif word in PROBE_ANSWERS:
             status = PROBE_ANSWERS[word][self.command]
             self.nothing(b"") if status is None else self.answer(status)
@@ -63,7 +63,7 @@ class Region(http.server.BaseHTTPRequestHandler):
         seen["port"] = self.client_address[1]
         note("requests", json.dumps(seen).encode() + b"\n")
         # A request to a proxy has the whole address.
-        word = self.path.split("/")[-1]
+        word = self.path.split("?")[0].split("/")[-1]
         if word.isdigit():
             self.answer(int(word), body)
         else:
@@ -96,6 +96,15 @@ class Region(http.server.BaseHTTPRequestHandler):
     def gate(self, body):
         """Answers for a server that is away until the file "open" exists."""
         self.answer(200 if os.path.exists(os.path.join(directory, "open")) else 502, body)
+
+    def scripted(self, body):
+        """Responds as the file "response" says, where RECEIPT, CONFIRMED and REQUEST stand for parts of the request."""
+        with open(os.path.join(directory, "response")) as file:
+            text = file.read()
+        receipt = "{region}/{position}".format_map(json.loads(body.splitlines()[-1])) if body else ""
+        text = text.replace("RECEIPT", receipt).replace("CONFIRMED", self.headers.get("Holdfast-Confirmed", "none"))
+        response = json.loads(text.replace("REQUEST", f"{self.path} {self.headers.get('Authorization')}"))
+        self.answer(response.pop("status", 200), body, response.pop("text", "").encode(), **response)
 
     def typed(self, body):
         """Takes only JSON."""

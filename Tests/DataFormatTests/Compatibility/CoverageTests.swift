@@ -61,6 +61,7 @@ private struct Uses {
             controller.insert("p")
             settingsFlags |= fields[0]
             exhaustions.insert(try ReplaySettings(decoding: fields.span).exhaustion)
+        case "d": controller.insert("d")
         default:
             controller.insert(key)
             if key == "mlimits" { limitFlags |= fields[0] }
@@ -115,6 +116,7 @@ private struct FrameCodecs {
         // Raw, compressed and with a dictionary; and one with entries that are skipped.
         #expect(uses.blockFlags.isSuperset(of: [0, 1, 5]), "\(uses.blockFlags)")
         #expect(uses.blockFlags.contains { $0 & 2 != 0 }, "\(uses.blockFlags)")
+        #expect(Set(uses.blockFlags.map { $0 >> 3 }) == [0, 1, 2, 3], "\(uses.blockFlags)")
         #expect(uses.regionFlags == 255 && uses.overflows == Set(QueueLimits.Overflow.allCases))
         #expect(uses.lost == Set(LostRow.Reason.allCases))
         #expect(uses.causes == Set(DeadRow.Cause.allCases))
@@ -122,12 +124,12 @@ private struct FrameCodecs {
         #expect(uses.events.count == 15 && uses.eventFlags == 7, "\(uses.events.sorted())")
         #expect(
             uses.controller == [
-                "mepoch", "mtime", "mevents", "mconfiguration", "mleases", "mlimits", "mwal", "p", "r",
+                "mepoch", "mtime", "mevents", "mconfiguration", "mleases", "mlimits", "mwal", "d", "p", "r",
             ],
             "\(uses.controller.sorted())"
         )
         #expect(uses.roles.count == 4 && uses.states.count == 4, "\(uses.roles) \(uses.states)")
-        #expect(uses.settingsFlags == 7 && uses.exhaustions == Set(ReplaySettings.Exhaustion.allCases))
+        #expect(uses.settingsFlags == 31 && uses.exhaustions == Set(ReplaySettings.Exhaustion.allCases))
         #expect(uses.limitFlags == 3)
         // No program opens an incomplete store. `RetainedChanges` has rows with names of their own.
         let names = Set(Superblock.Name.allCases.map(\.rawValue)).subtracting(["incomplete"]).union([

@@ -76,6 +76,7 @@ struct FixtureMaker {
         try await makeHistory()
         try await makeLeases()
         try await makePromoted()
+        try await makeDelivered()
         try await makeWAL()
         try await makeUnclean()
         for name in ["journal", "journal-marked"] { try await makeJournal(name) }
@@ -208,7 +209,7 @@ struct FixtureMaker {
                 now: now
             )
         }
-        _ = try await second.retryDeadLetters("ap", .positions([5]))
+        _ = try await second.retryDeadLetters("ap", .positions([5]), force: true)
         _ = try await second.dropDeadLetters("ap", .positions([6]))
         // Entries that a limit drops, and entries that expire.
         try await second.append(writes(101...130), to: "sa")
@@ -241,7 +242,7 @@ struct FixtureMaker {
         _ = try await controller.commit(.remove(.move, [2], of: "eu", queue: queue))
         _ = try await controller.commit(.remove(.drop, [5, 20, 21, 40], of: "eu", queue: queue))
         _ = try await controller.commit(.remove(.park, [9, 12, 30], of: "eu", queue: queue))
-        _ = try await controller.retryDeadLetters("eu", .positions([9]))
+        _ = try await controller.retryDeadLetters("eu", .positions([9]), force: true)
         _ = try await controller.dropDeadLetters("eu", .positions([12]))
         _ = try await controller.commit(.remove(.drop, [41], of: "eu", queue: queue))
         await controller.close()
@@ -270,7 +271,7 @@ struct FixtureMaker {
         )
         _ = try await controller.commit(.remove(RemovalStep(intent, [2...3], isSelective: true)))
         _ = try await controller.commit(.remove(.park, [1], of: "eu", queue: source))
-        _ = try await controller.retryDeadLetters("eu", .all)
+        _ = try await controller.retryDeadLetters("eu", .all, force: true)
         await controller.close()
         try keep("requeued", directory.appending("requeued"))
     }
@@ -400,6 +401,40 @@ struct FixtureMaker {
         }
         await controller.close()
         try keep("promoted", directory.appending("promoted"))
+    }
+
+    /// Makes a store with every form of boundaries, both settings for receipts, and a full record of deliveries.
+    private func makeDelivered() async throws {
+        let controller = try await RegionFailoverController.create(
+            at: directory.appending("delivered"),
+            configuration: FailoverConfiguration(local: "us", regions: Self.regions),
+            options: Self.options,
+            time: time
+        )
+        var combined = writes(1...5)
+        combined[2].endsAppend = true
+        try await controller.append(combined, to: "eu")
+        try await controller.append(writes(6...265), to: "eu")
+        for (region, receipts) in [("eu", .required), ("ap", .off)] as [(RegionID, ReplaySettings.Receipts)] {
+            var settings = ReplaySettings()
+            settings.receipts = receipts
+            try await controller.setReplaySettings(settings, for: region)
+        }
+        let queue = try await controller.store.statistics(of: "eu").queue
+        var batch = SentBatch(queue: queue, entries: 2, goneBefore: 0)
+        batch.report = DeliveryReport(confirmed: combined[2].identity, resyncs: 0, address: 7, heldBackAt: nil)
+        for command in [
+            FailoverCommand.park(
+                "eu",
+                ParkedEntries(queue: queue, positions: 1...1, cause: .attempts, attempts: 1, reason: "")
+            ),
+            .acknowledge("eu", through: 3, batch: batch, ifEpoch: nil),
+            .recordFailure("eu", DeliveryRecord.Failure(position: 4, at: controller.now, text: "status 422")),
+        ] {
+            _ = try await controller.commit(command)
+        }
+        await controller.close()
+        try keep("delivered", directory.appending("delivered"))
     }
 
     /// Relays a late write of an outbox, and then starts a write-ahead log with one entry and one diverged database.

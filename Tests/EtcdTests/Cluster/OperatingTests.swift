@@ -41,8 +41,9 @@ struct OperatingTests {
             ["--region", "eu=http://127.0.0.1:\(receiver.port)/w"]
         )
         try await cluster.ask(0, "POST", "/configure", body: Self.deployment)
-        let writes = Self.write(1) + Self.write(2, key: "bad") + Self.write(3)
-        try await cluster.ask(0, "POST", "/append?region=eu", body: writes)
+        for write in [Self.write(1), Self.write(2, key: "bad"), Self.write(3)] {
+            try await cluster.ask(0, "POST", "/append?region=eu", body: write)
+        }
         _ = try await wait(cluster, "/metrics") { $0.contains(#"holdfast_replay_refused_position{region="eu"} 2"#) }
         let metrics = try await text(cluster, "GET", "/metrics")
         let count = metrics.firstMatch(of: /failed_sends_total{region="eu",reason="refused"} ([0-9]+)/)?.output.1
@@ -67,7 +68,7 @@ struct OperatingTests {
         #expect(!table.output.contains("\u{1B}"))
 
         // The command that the table suggests.
-        try await cluster.ask(0, "POST", "/replay?region=eu", body: #"{"attemptsMax":1,"exhausted":"park"}"#)
+        try await cluster.ask(0, "POST", "/replay?region=eu", body: #"{"attemptsMax":1,"exhausted":"parkKey"}"#)
         let letters = try await wait(cluster, "/dlq?region=eu") { !$0.isEmpty }
         #expect(letters.hasPrefix(#"{"region":"eu","position":2,"cause":"attempts","#))
         #expect(!letters.contains("valueBase64"))
@@ -124,7 +125,8 @@ struct OperatingTests {
         let changed = try await text(cluster, "POST", "/replay?region=eu", body: #"{"rate":null,"exhausted":"park"}"#)
         let expected =
             #"{"region":"eu","batchEntries":256,"batchBytes":1048576,"rate":null,"bytesRate":null,"timeoutMs":2000,"#
-            + #""attemptsMax":3,"exhausted":"park","backoffBaseMs":100,"backoffMaxMs":30000}"# + "\n"
+            + #""attemptsMax":3,"exhausted":"park","backoffBaseMs":100,"backoffMaxMs":30000,"receipts":"auto"}"#
+            + "\n"
         #expect(changed == expected)
         let port = cluster.nodes[0].port
         for body in [

@@ -84,7 +84,7 @@ import Testing
         guard !hasTokens else { return }
         #expect(seen.copied.hasPrefix("curl ") && seen.copied.contains("\(url)/replay?region=__proto__"))
         #expect(
-            try await Tool.runBeside(["-c", seen.copied], program: "/bin/sh").output.contains(#""exhausted":"park""#)
+            try await Tool.runBeside(["-c", seen.copied], program: "/bin/sh").output.contains(#""exhausted":"parkKey""#)
         )
     }
 }

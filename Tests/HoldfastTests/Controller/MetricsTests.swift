@@ -50,7 +50,7 @@ private let reported: TestMetrics = {
         try await shipping(controller, to: "m-park", sink) { _ in
             try await controller.wait(for: try await controller.syncPoint(for: "m-park"))
         }
-        try await controller.retryDeadLetters("m-park", .positions([3]))
+        try await controller.retryDeadLetters("m-park", .positions([3]), force: true)
         try await controller.dropDeadLetters("m-park", .positions([13]))
         try await controller.pause("m-park", reason: "metrics")
 

@@ -35,7 +35,7 @@ enum CommentExamples {
             print(letter.position, letter.write.keyText, letter.reason)
         }
 
-        // Fix the cause, and check that the key has no newer write, which the retry would overwrite.
+        // Fix the cause first.
         try await controller.retryDeadLetters("eu", .key(Array("user:7".utf8)))
         // end example
     }
@@ -64,11 +64,29 @@ enum CommentExamples {
         _ receiver: BatchReceiver,
         headers: [(String, String)],
         body: [UInt8],
+        transaction: ((_ query: (String) async throws -> [String]) async throws -> Void) async throws -> Void,
+        store: @escaping ([OutstandingWrite]) async throws -> Void
+    ) async throws -> BatchReceiver.Response {
+        // begin example
+        let response = try await receiver.receiveOnce(headers: headers, body: body) { batch in
+            try await transaction { query in  // Yours: BEGIN, then COMMIT, or ROLLBACK after an error.
+                try await batch.apply(query: query) { new in try await store(new) }
+            }
+        }
+        // end example
+        return response
+    }
+
+    static func receive(
+        _ receiver: BatchReceiver,
+        headers: [(String, String)],
+        body: [UInt8],
+        ledger: AppliedLedger,
         store: ([OutstandingWrite]) async throws -> Void
     ) async throws -> BatchReceiver.Response {
         // begin example
-        let response = try await receiver.receive(headers: headers, body: body) { entries in
-            try await store(entries.map(\.write))  // Deduplicate and commit them, for example with AppliedTable.
+        let response = try await receiver.receiveOnce(headers: headers, body: body) { batch in
+            try await batch.apply(recordingIn: ledger) { new in try await store(new) }
         }
         // Respond with response.status, response.headers and response.body.
         // end example

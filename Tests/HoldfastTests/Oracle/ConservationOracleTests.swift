@@ -160,7 +160,7 @@ private struct Planted: Sendable, CustomTestStringConvertible {
         let deployment = try await Deployment()
         let controller = deployment.controller
         var oracle = ConservationOracle(seed: 5, regions: [Self.region], windowEntries: 10)
-        for count in [1, 60, 39] {
+        for count in [10, 60, 30] {
             let call = oracle.issue(count, to: [Self.region])
             oracle.appended(call, try await controller.append(call.writes, to: call.regions))
         }

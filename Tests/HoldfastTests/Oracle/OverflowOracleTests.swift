@@ -275,7 +275,7 @@ private struct OverflowRun {
                 source: time
             )
             var run = OverflowRun(time: time, controller: deployment.controller)
-            let refused = "paused: position 4 was refused 6 times: no"
+            let refused = "paused: position 4 was refused 6 times: Refusal"
             try await run.exhaust(
                 "park",
                 .park,

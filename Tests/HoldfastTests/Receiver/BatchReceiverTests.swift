@@ -47,6 +47,45 @@ import Testing
         #expect(applied.withLock { $0 } == [1, 2, 3, 4])
     }
 
+    @Test("one batch is applied at a time, and another request gives up after five seconds") func turns() async throws {
+        let (isRunning, gate) = (Lock(false), QueueSignal())
+        async let first = receiver.receive(headers: [(String, String)](), body: Self.lines(1...2)) { _ in
+            isRunning.withLock { $0 = true }
+            await gate.wait(for: nil, after: 0)
+        }
+        try await until { isRunning.withLock { $0 } }
+        async let repeated = post(Self.lines(1...2), [:])
+        async let probe = post([], [:])
+        try await until { time.sleepers == 2 }
+        time.advance(milliseconds: 5000)
+        #expect(await [repeated.status, probe.status] == [503, 503] && applied.withLock(\.isEmpty))
+        gate.end()
+        #expect(await first.headers["Holdfast-Applied"] == "eu/2")
+        #expect(await post(3) == 200)
+    }
+
+    @Test("a ledger skips repeated writes, records the epoch, and reports a write that it lacks") func once()
+        async throws
+    {
+        let directory = try TemporaryDirectory()
+        let ledger = try await AppliedLedger.create(at: directory.appending("ledger"))
+        func missing(_ body: [UInt8], confirmed: UInt64, epoch: Int = 2) async throws -> String? {
+            let headers = [("Holdfast-Confirmed", write(confirmed).identity.text), ("Holdfast-Epoch", "\(epoch)")]
+            let response = try await receiver.receiveOnce(headers: headers, body: body) { batch in
+                try await batch.apply(recordingIn: ledger) { new in applied.withLock { $0 += new.map(\.sequence) } }
+            }
+            #expect(response.status == 200)
+            return response.headers["Holdfast-Missing"]
+        }
+        #expect(try await missing(Self.lines(2...3), confirmed: 1) == write(1).identity.text)
+        #expect(try await missing(Self.lines(3...4), confirmed: 3, epoch: 1) == nil)
+        #expect(try await missing([], confirmed: 5) == write(5).identity.text)
+        #expect(applied.withLock { $0 } == [2, 3, 4] && ledger.highestEpoch == 2)
+        let skipped = await receiver.receiveOnce(headers: [(String, String)](), body: Self.lines(5...5)) { _ in }
+        #expect(skipped.status == 503)
+        await ledger.close()
+    }
+
     @Test("the positions of another stream admit no batch") func streams() async {
         #expect(await post(9) == 200)
         #expect(await post(2, stream: "b", after: 1) == 425)

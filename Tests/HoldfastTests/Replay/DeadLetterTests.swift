@@ -47,7 +47,10 @@ import Testing
             let before = try #require(try await controller.statistics().first { $0.region == region })
             #expect(before.dead == UInt64(letters.count))
             if Bool.random(using: &random) {
-                #expect(try await controller.retryDeadLetters(region, .positions(chosen)) == UInt64(chosen.count))
+                #expect(
+                    try await controller.retryDeadLetters(region, .positions(chosen), force: true)
+                        == UInt64(chosen.count)
+                )
                 let after = try #require(try await controller.statistics().first { $0.region == region })
                 #expect(after.nextPosition == before.nextPosition + UInt64(chosen.count))
                 #expect((after.entries, after.accepted) == (before.entries + UInt64(chosen.count), before.accepted))

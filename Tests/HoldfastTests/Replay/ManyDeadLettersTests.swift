@@ -27,7 +27,7 @@ import Testing
             try await controller.wait(for: try await controller.syncPoint(for: region))
             #expect(try await controller.pending(for: region).dead == count)
             isRefusing.store(false, ordering: .relaxed)
-            #expect(try await controller.retryDeadLetters(region) == count)
+            #expect(try await controller.retryDeadLetters(region, force: true) == count)
             try await controller.wait(for: try await controller.syncPoint(for: region))
         }
         #expect(received.sequences.elementsEqual(1...count))

@@ -160,7 +160,7 @@ import Testing
 
     @Test("a read from any position returns the entries from there on") func readAhead() async throws {
         var next: UInt64 = 1
-        for count: UInt64 in [1, 1, 256, 3, 600, 1] {
+        for count: UInt64 in [1, 1, 38, 218, 3, 600, 1] {
             try await controller.append((next..<(next + count)).map { write($0) }, to: Self.region)
             next += count
         }

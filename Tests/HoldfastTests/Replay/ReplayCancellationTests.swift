@@ -36,7 +36,7 @@ import Testing
     func shutdown(wait: String) async throws {
         let deployment = try await Deployment()
         let controller = deployment.controller
-        try await controller.append((1...10).map { write($0) }, to: eu)
+        for sequence: UInt64 in 1...10 { try await controller.append([write(sequence)], to: eu) }
         if wait == "pause" { try await controller.pause(eu, reason: "a test", until: controller.now.advanced(by: 900)) }
         if wait == "rate" { try await controller.setReplaySettings(ReplaySettings(entriesPerSecondMax: 1), for: eu) }
         let sink: ReplaySink = { _ in

@@ -106,7 +106,7 @@ private struct Refusal: Error, CustomStringConvertible {
         let paused = try await queue(controller)
         #expect((paused.isPaused, paused.dead, paused.entries) == (true, 4, 96))
         #expect(paused.pauseReason.contains("refused 4 different writes in a row"))
-        #expect(paused.pauseReason.hasSuffix("401: the token has expired"))
+        #expect(try await controller.deadLetters(for: region).last?.reason == "401: the token has expired")
         // A delivery in between resets the count.
         try await controller.resume(region)
         let received = Received()

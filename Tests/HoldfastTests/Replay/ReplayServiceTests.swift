@@ -148,7 +148,7 @@ private struct Refusal: Error, CustomStringConvertible {
         try await shipping(controller, sink) { _ in
             try await until { try await controller.statistics().first { $0.region == "eu-west-1" }?.isPaused == true }
             let queue = try #require(try await controller.statistics().first { $0.region == "eu-west-1" })
-            #expect(queue.pauseReason == "position 11 was refused 2 times: schema 7 is unknown")
+            #expect(queue.pauseReason == "position 11 was refused 2 times: Refusal")
             #expect(queue.headPosition == 11)
             #expect(queue.attempts == 2)
             #expect(await controller.health().regions.first { $0.region == "eu-west-1" }?.concerns.count == 1)
@@ -270,7 +270,9 @@ private struct Refusal: Error, CustomStringConvertible {
     @Test("a shutdown lets the current send finish, and acknowledges it") func graceful() async throws {
         let deployment = try await Deployment(source: SystemTime())
         let controller = deployment.controller
-        try await controller.append((1...40).map { write($0) }, to: "eu-west-1")
+        for sequence in 1...40 as ClosedRange<UInt64> {
+            try await controller.append([write(sequence)], to: "eu-west-1")
+        }
         let began = AsyncStream.makeStream(of: Void.self)
         let finish = AsyncStream.makeStream(of: Void.self)
         let received = Received()

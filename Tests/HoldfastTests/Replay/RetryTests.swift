@@ -32,18 +32,18 @@ import Testing
         try await controller.setTotalLimits(TotalLimits(entriesMax: 24))
         // Each of the other regions has a claim to 4 entries.
         try await controller.append((11...20).map { write($0) }, to: region)
-        #expect(await code { try await controller.retryDeadLetters(region) } == .full)
+        #expect(await code { try await controller.retryDeadLetters(region, force: true) } == .full)
         #expect(try await controller.pending(for: region).dead == 10)
         try await controller.setLimits(QueueLimits(overflow: .dropOldest), for: region)
         do throws(HoldfastError) {
-            try await controller.retryDeadLetters(region)
+            try await controller.retryDeadLetters(region, force: true)
             Issue.record("entries were dropped for dead letters")
         } catch {
             #expect((error.code, error.field) == (.full, "total.entries"))
         }
         #expect(try await controller.pendingCount(for: region) == 10)
         try await controller.acknowledge(region, through: 14)
-        #expect(try await controller.retryDeadLetters(region) == 10)
+        #expect(try await controller.retryDeadLetters(region, force: true) == 10)
         #expect(try await controller.drain(region).entries.map(\.write.sequence) == Array(15...20) + Array(1...10))
         await controller.close()
         #expect(try StoreCheck.run(deployment.path, level: .full).isClean)
@@ -101,7 +101,7 @@ import Testing
                 }
                 guard position % 10 == 0 else { continue }
                 group.addTask {
-                    #expect(await code { try await controller.retryDeadLetters(region) } == .full)
+                    #expect(await code { try await controller.retryDeadLetters(region, force: true) } == .full)
                 }
             }
             try await group.waitForAll()
@@ -110,7 +110,7 @@ import Testing
         // With enough space they come back, in the order of their positions.
         await controller.close()
         controller = try await open(deployment, StoreOptions.testing(compressionLevel: 0, mapSizeBytes: 64 << 20))
-        #expect(try await controller.retryDeadLetters(region) == 20)
+        #expect(try await controller.retryDeadLetters(region, force: true) == 20)
         #expect(try await controller.drain(region).entries.map(\.write) == letters)
         await controller.close()
         #expect(try StoreCheck.run(deployment.path, level: .full).isClean)

@@ -129,6 +129,20 @@ import Testing
         try await end(running)
     }
 
+    @Test("a region waits for its own writes, and an emptied database is marked") func delivery() async throws {
+        let (home, link, away) = services()
+        let running = [away, home].map { service in Task { try await service.run() } }
+        link.lost.withLock { $0 = ["append"] }
+        try await away.write(waitMilliseconds: 600_000) { _ in try await us.take("a") }
+        #expect(await code { try await away.waitForDelivery(to: "eu", atMost: 0) } == .replayPending)
+        link.lost.withLock { $0 = [] }
+        #expect(try await away.waitForDelivery(to: "eu", atMost: 600_000).isComplete && eu.effects() == ["a"])
+        try eu.clear()
+        try await away.write(waitMilliseconds: 600_000) { _ in try await us.take("b") }
+        #expect(try await away.waitForDelivery(to: "eu", atMost: 600_000).needsResync && eu.effects() == ["b"])
+        try await end(running)
+    }
+
     @Test("with the default settings, a request that is repeated after a failover has one effect", .defaultSettings)
     func failoverWithDefaults() async throws { try await failover() }
 

@@ -74,16 +74,7 @@ import Testing
         await deployment.controller.close()
         let file = URL(fileURLWithPath: deployment.path + "/data.mdb")
         let whole = try Data(contentsOf: file)
-        var damaged = whole
-        for first in [257, 513] as [UInt64] {
-            let key = Data((0..<8).reversed().map { UInt8(truncatingIfNeeded: first >> (8 * UInt64($0))) })
-            var start = whole.startIndex
-            while let place = whole.range(of: key + [1, 1, 1, 0], in: start..<whole.endIndex) {
-                damaged[place.lowerBound + 90] ^= 4
-                start = place.upperBound
-            }
-        }
-        try #require(damaged != whole)
+        let damaged = try whole.flipped(4, at: 90, ofBlock: 257).flipped(4, at: 90, ofBlock: 513)
         try damaged.write(to: file)
         let controller = try await RegionFailoverController.open(
             at: deployment.path,

@@ -86,7 +86,8 @@ import Testing
         }
         let expected = writes.indices.filter { !lost.positions.contains(UInt64($0 + 1)) }.map { writes[$0] }
         #expect(read == expected, "seed \(seed)")
-        #expect(reads == 2, "seed \(seed)")
+        // The part of an append before the damaged block is a batch of its own.
+        #expect((2...3).contains(reads), "seed \(seed)")
         #expect(try await controller.statistics().first { $0.region == region }?.lost == UInt64(lost.positions.count))
         await controller.close()
     }

@@ -133,7 +133,7 @@ private struct QueueModel {
                 let sequence = model.dead.removeValue(forKey: position)
             else { return }
             if Bool.random(using: &random) {
-                try await controller.retryDeadLetters("eu", .positions([position]))
+                try await controller.retryDeadLetters("eu", .positions([position]), force: true)
                 model.byPosition[position] = .retried
                 model.add(sequence)
             } else {

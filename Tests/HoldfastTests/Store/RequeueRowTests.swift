@@ -32,7 +32,7 @@ import Testing
             let part = Array(parked[start...].prefix(RemovalStep.rangesMax))
             _ = try await controller.commit(.remove(.park, part, of: "eu", queue: queue))
         }
-        _ = try await controller.retryDeadLetters("eu", .all)
+        _ = try await controller.retryDeadLetters("eu", .all, force: true)
         var places: [UInt64?] = []
         try await controller.store.forEachQueuedWrite(for: "eu") { places.append($0.age.place?.position) }
         #expect(Array(places.suffix(parked.count)) == parked)
@@ -41,7 +41,7 @@ import Testing
         _ = try await controller.commit(.remove(.park, [6000], of: "eu", queue: queue))
         try await controller.acknowledge("eu", through: 7500)
         #expect(try await rowCount(controller) == 1)
-        _ = try await controller.retryDeadLetters("eu", .all)
+        _ = try await controller.retryDeadLetters("eu", .all, force: true)
         places = []
         try await controller.store.forEachQueuedWrite(for: "eu") { places.append($0.age.place?.position) }
         #expect(places == [2000])

@@ -169,7 +169,7 @@ private struct ModelRun {
         let isRetry = Bool.random(using: &random)
         let count =
             isRetry
-            ? try await controller.retryDeadLetters(region, .positions(chosen))
+            ? try await controller.retryDeadLetters(region, .positions(chosen), force: true)
             : try await controller.dropDeadLetters(region, .positions(chosen))
         #expect(count == UInt64(chosen.count), comment)
         queues[region]?.settle(chosen, queueing: isRetry)

@@ -19,7 +19,7 @@ final class FlakyBalancer: NegotiatingTarget, @unchecked Sendable {
     private(set) var respondedAt: Int64 = 0
 
     func send(_ batch: ReplayBatch) async throws {
-        guard let delay = try await probeReadingDelay() else { return }
+        guard let delay = try await probe(naming: nil).delayMilliseconds else { return }
         var refusal = RegionUnavailable("status 429", retryAfterMilliseconds: delay)
         refusal.isSignOfLife = true
         throw refusal
@@ -30,14 +30,14 @@ final class FlakyBalancer: NegotiatingTarget, @unchecked Sendable {
         return ReceiverFeatures()
     }
 
-    func probe() async throws { _ = try await probeReadingDelay() }
+    func probe() async throws { _ = try await probe(naming: nil) }
 
-    func probeReadingDelay() async throws -> Int64? {
+    func probe(naming confirmed: WriteIdentity?) async throws -> ProbeResponse {
         guard await pause(0...10) else { throw CancellationError() }
         switch failures.randomElement() {
         case nil:
             respondedAt = now
-            return Int.random(in: 0..<100) < limitedPercent ? delay : nil
+            return ProbeResponse(delayMilliseconds: Int.random(in: 0..<100) < limitedPercent ? delay : nil)
         case .badGateway: throw RegionUnavailable("status 502")
         case .unavailable: throw Self.unavailable(delay: nil)
         case .unavailableWithDelay: throw Self.unavailable(delay: delay)

@@ -42,7 +42,7 @@ enum ServedStore {
         for sequence in 1...20 as ClosedRange<UInt64> { try await append(sequence, to: ["eu", "ap"], controller) }
         for position in [3, 5, 7, 9] as [UInt64] { try await park(position, of: "eu", controller) }
         try await controller.acknowledge("eu", through: 10)
-        try await controller.retryDeadLetters("eu", .positions([3]))
+        try await controller.retryDeadLetters("eu", .positions([3]), force: true)
         try await controller.dropDeadLetters("eu", .positions([5]))
         try await controller.setLimits(QueueLimits(entriesMax: 18, overflow: .dropOldest), for: "ap")
         try await append(21, to: ["eu", "ap"], controller)

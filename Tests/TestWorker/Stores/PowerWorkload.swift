@@ -281,7 +281,7 @@ struct PowerWorkload {
             }
         }
         return issue(.retryDead(region: region.rawValue)) {
-            try await controller.retryDeadLetters(region)
+            try await controller.retryDeadLetters(region, force: true)
             return .changed
         }
     }

@@ -168,7 +168,7 @@ enum StructureStore {
 
     private static func retry(_ region: RegionID, _ path: String) async throws(HoldfastError) -> String {
         try await control(path) { (controller) throws(HoldfastError) in
-            "\(try await controller.retryDeadLetters(region))"
+            "\(try await controller.retryDeadLetters(region, force: true))"
         }
     }
 

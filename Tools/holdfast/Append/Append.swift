@@ -19,8 +19,13 @@ struct Append: AsyncParsableCommand {
 
             A queue remembers the identities of the writes that 'drain' has removed, and treats them as duplicates. If \
             you append such writes, the command saves them to a file in the same way and fails. To queue them again, \
-            use --as-new. That is refused if the queue has a write of the same key that is newer, or may be, unless \
-            you add --force.
+            use --as-new.
+
+            Exported entries are refused if the queue has a write of the same key that is newer, or may be, or if the \
+            region has already received other writes. --force skips that check.
+
+            Each object is an append of its own. To keep several in one delivered batch, add "continues":true to all \
+            but the last.
 
             Exported entries must all come from one queue, so give 'records' the option --region. A file with \
             entries of several queues is refused as a whole, and a pipe at the first entry of the second queue.
@@ -48,7 +53,7 @@ struct Append: AsyncParsableCommand {
     var incarnation: UInt64?
     @Flag(help: "Ignore origin, incarnation and sequence, and queue every object as a new write.")
     var asNew = false
-    @Flag(help: "With --as-new, queue exported entries even if newer writes of their keys are queued.")
+    @Flag(help: "Queue exported entries even if their keys may have newer writes.")
     var force = false
     @Option(
         help: """
@@ -82,7 +87,6 @@ struct Append: AsyncParsableCommand {
             throw ValidationError("--rejected needs --skip-malformed, whose skipped lines it saves.")
         }
         guard !asNew || incarnation == nil else { throw ValidationError("Give either --as-new or --incarnation.") }
-        guard asNew || !force else { throw ValidationError("--force needs --as-new, whose check it skips.") }
         guard !regions.isEmpty else { throw ValidationError("Name at least one region with --region.") }
         guard Set(regions).count == regions.count else { throw ValidationError("Name each region once.") }
     }

@@ -30,7 +30,7 @@ final class AppendCommits {
         var places: [InputPlace] = []
         /// Set if any of the writes has been in a queue before.
         var requeue: Requeue?
-        /// Those of the writes that `--as-new` must check.
+        /// Those of the writes whose order must be checked.
         var old: [AppendOrder.OldWrite] = []
     }
 
@@ -52,6 +52,8 @@ final class AppendCommits {
     private var batch = Batch()
     private var begunAt: Int64 = 0
     private(set) var bytes = 0
+    /// Whether the last write has said that the next one belongs to the same append.
+    private(set) var isInsideAppend = false
     /// The retained input objects of the batch in flight (or whose commit failed), and of the batch being filled.
     private var kept: (submitted: [Kept], next: [Kept]) = ([], [])
     /// How many writes have been submitted and how many committed, each with the input location of the last one.
@@ -100,10 +102,14 @@ final class AppendCommits {
         let (isEntry, old) = (decoder.wasEntry, AppendOrder.oldWrite(write, object, decoder))
         if batch.requeue == nil, decoder.hasOldWrites || old != nil { batch.requeue = Requeue() }
         if let old { batch.old.append(old) }
+        isInsideAppend = decoder.continues == true
         if isEntry || keepsText { kept.next.append((count, object, isEntry)) }
         switch write {
-        case .known(let write): batch.known.append(write)
-        case .new(let write):
+        case .known(var write):
+            write.endsAppend = !isInsideAppend
+            batch.known.append(write)
+        case .new(var write):
+            write.endsAppend = !isInsideAppend
             batch.new.append(write)
             areNew = true
         }
@@ -124,7 +130,7 @@ final class AppendCommits {
         guard count > 0 else { return }
         let access = try await store.openIfNeeded()
         try await order?.check(batch.old, in: access, progress: progressText)
-        if batch.old.contains(where: \.isEntry) {
+        if !batch.new.isEmpty, batch.old.contains(where: \.isEntry) {
             // Without a source, a later retry or move would take the new positions for the order of these writes. The
             // numbers are consecutive, so that the store records the whole input as one run.
             batch.requeue = Requeue(sources: [Requeue.Source(.unknown(at: submitted.count + 1), count: UInt32(count))])

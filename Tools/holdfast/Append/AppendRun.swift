@@ -1,3 +1,4 @@
+import FoundationEssentials
 import Glibc
 import HTTPTransport
 import Holdfast
@@ -20,7 +21,7 @@ final class AppendRun {
     private let unqueued = UnqueuedInput()
     private let store: AppendStore
     private let commits: AppendCommits
-    /// The check of `--as-new`; nil without that flag, or with `--force`.
+    /// The check of old writes; nil with `--force`.
     private let order: AppendOrder?
     private let interruption: Interruption
     /// The object that has been read, but not yet added to a batch.
@@ -46,7 +47,11 @@ final class AppendRun {
             ifEpoch: command.epoch.ifEpoch,
             printsAcks: command.printAcks
         )
-        order = command.asNew && !command.force ? AppendOrder(command.regions) : nil
+        // A batch of 'holdfast replay --exec' is a delivery, which has the order of its queue.
+        let isDelivery = ProcessInfo.processInfo.environment["HOLDFAST_THROUGH"] != nil && !command.asNew
+        order =
+            command.force || isDelivery
+            ? nil : AppendOrder(command.regions, asNew: command.asNew, incarnation: command.incarnation)
         commits = AppendCommits(appender: appender, store: store, running: running, order: order) { [unqueued] in
             unqueued.add($0)
         }
@@ -109,6 +114,15 @@ final class AppendRun {
         )
     }
 
+    private static var unfinishedAppend: Failure {
+        Failure(
+            .damaged,
+            code: "malformedLine",
+            "The input ends inside an append: its last write has \"continues\":true. Earlier batches are committed; "
+                + "nothing of this batch is. Add the missing writes, or remove the unfinished append."
+        )
+    }
+
     /// Reads and commits the whole input, and returns the number of malformed objects that were skipped.
     private func appendAll() async throws -> UInt64 {
         var progress = Progress("writes", total: source.size)
@@ -135,11 +149,15 @@ final class AppendRun {
                 commits.add(write, object, decoder, keepsText: isStream)
                 read += 1
                 progress.update(read, done: source.bytesRead)
-                guard commits.count == batch else { continue }
+                // A commit ends an append, so it waits for the end of the current one.
+                guard commits.count >= batch, !commits.isInsideAppend || commits.count == StoreLimits.callEntriesMax
+                else { continue }
                 skipped.report()
                 try checkSignal()
                 try await commits.submit()
             }
+            // An export can end inside an append, of which the next export has the rest.
+            if commits.isInsideAppend, !decoder.wasEntry { throw Self.unfinishedAppend }
             try await commits.submit()
             try await commits.finish()
         } catch {
@@ -156,7 +174,9 @@ final class AppendRun {
         while true {
             try checkSignal()
             let isDue = idle >= Self.pauseMilliseconds || commits.ageMilliseconds >= Self.ageMilliseconds
-            if command.batch == nil, isDue, !source.isReadable(within: 0) { try await commits.submit() }
+            if command.batch == nil, isDue, !commits.isInsideAppend, !source.isReadable(within: 0) {
+                try await commits.submit()
+            }
             // The producer may be waiting for an acknowledgement, so report a failed commit before more input arrives.
             if idle > 0 { try await commits.finish() }
             if source.size == nil, idle > 0 || isStream, store.shouldYieldLock(idleMilliseconds: idle) {
@@ -192,7 +212,7 @@ final class AppendRun {
             throw Self.mixedQueuesFailure(fault, at: object, progress: progress)
         }
         // A missing --incarnation affects all lines, so skipping them would skip the whole input.
-        if command.skipMalformed, !fault.lacksIncarnation, !object.hidesOthers {
+        if command.skipMalformed, !fault.lacksIncarnation, !object.hidesOthers, !commits.isInsideAppend {
             try skipped.add(object, fault)
             current = nil
             return nil
@@ -204,6 +224,8 @@ final class AppendRun {
             } else if object.hidesOthers {
                 "More objects follow on the same line, but their start cannot be found, so this one cannot be skipped "
                     + "on its own. Correct the line and \(again)."
+            } else if commits.isInsideAppend {
+                "It belongs to an append of several writes, so it cannot be skipped on its own. Correct it and \(again)."
             } else {
                 "Correct it and \(again), or skip such lines with --skip-malformed."
             }
@@ -236,7 +258,8 @@ final class AppendRun {
         let saved = unqueued.finish(reportingIn: &failure)
         let force = command.force || adviseOnOrder(saved: saved, in: &failure)
         // The saved rest of a mixed input may consist of another region's entries, so no command is suggested for it.
-        if let path = saved, !hasMixedQueues {
+        // Nor is one after a refusal because of the order, which it would only repeat.
+        if let path = saved, !hasMixedQueues, order?.hasRefused != true {
             // A proxy would refuse batches of the same size again.
             let isTooLarge = (error as? HoldfastError)?.field == NodeClient.proxyLimit
             let smaller = isTooLarge ? " --batch \(max(1, (self.command.batch ?? Self.batchEntries) / 8))" : ""
@@ -247,14 +270,15 @@ final class AppendRun {
         return interrupted ?? failure
     }
 
-    /// Explains how to resume `--as-new`, and returns whether the rest of the input may skip the check of the order.
+    /// Explains how to resume with old writes, and returns whether the rest of the input may skip the check of the order.
     ///
     /// The resumed command would take the writes that this one has queued for newer values of their keys. This command
     /// therefore checks the order of the remaining input in advance.
     ///
     /// `saved`: The file with the rest of a pipe.
     private func adviseOnOrder(saved: String?, in failure: inout Failure) -> Bool {
-        guard let order, order.hasReadQueues, commits.committed > 0 else { return false }
+        // The same file can be appended again as it is, if its writes keep their identities.
+        guard command.asNew || isStream, let order, order.hasComparedQueues, commits.committed > 0 else { return false }
         guard let file = isStream ? saved : inputPath else { return false }
         guard order.accepts(file: file) else {
             failure.append(
@@ -303,9 +327,8 @@ final class AppendRun {
     /// The command that queues the file at `path`.
     private func commandLine(for path: String, _ regions: [RegionID], asNew: Bool, force: Bool) -> String {
         let identity =
-            asNew
-            ? ["--as-new"] + (force ? ["--force"] : [])
-            : command.incarnation.map { ["--incarnation \($0)"] } ?? []
+            (asNew ? ["--as-new"] : command.incarnation.map { ["--incarnation \($0)"] } ?? [])
+            + (force ? ["--force"] : [])
         let guarded = command.epoch.ifEpoch.map { ["--if-epoch \($0)"] } ?? []
         let options = regions.map { "--region \($0)" } + identity + guarded
         let words = ["holdfast append", shellQuoted(command.argument.path.given)] + options + [shellQuoted(path)]

@@ -15,10 +15,11 @@ extension DeadLetterQueue {
                   --drop-replaced   if a write replaces the whole value of its key
                   --force           if every write counts, or the receiver compares times
 
-                The same happens if it is unknown which of two writes is newer. --drop-replaced leaves such dead \
-                letters where they are, retries the others, and exits with 1.
+                The same happens if it is unknown which of two writes is newer, or if later writes have left the queue \
+                while the dead letter did not hold back its key. --drop-replaced leaves such dead letters where they \
+                are, retries the others, and exits with 1.
 
-                Under the 'parkKey' policy, all dead letters of a key must be retried together, because a write is \
+                Except under 'park', all dead letters of a key must be retried together, because a write is \
                 parked again as long as its key has another dead letter. A selection that includes only some of them \
                 is refused with exit code 1. If later writes of the key are still queued, park them first to keep the \
                 order.
@@ -31,7 +32,7 @@ extension DeadLetterQueue {
         @OptionGroup var changed: Changed
         @Flag(help: "Discard the dead letters whose key certainly has a newer write in the queue.")
         var dropReplaced = false
-        @Flag(help: "Retry all selected dead letters, even if newer writes of their keys are queued.")
+        @Flag(help: "Retry all selected dead letters, even if their keys may have newer writes.")
         var force = false
         @OptionGroup var format: FormatOption
 
@@ -100,7 +101,7 @@ extension DeadLetterQueue {
                     code: refusal.code,
                     "Nothing was queued, because "
                         + findings.explanation(count, for: region, flags: ("--drop-replaced", "--force"))
-                        + " Decide before the queued writes are sent.",
+                        + (findings.hasUnseenWrites ? "" : " Decide before the queued writes are sent."),
                     next: findings.replaced.isEmpty
                         ? showCommand(findings.positions[0]) : "\(command) \(selection.words) --drop-replaced",
                     members(findings.positions)
@@ -126,7 +127,7 @@ extension DeadLetterQueue {
                 return Failure(
                     .other,
                     code: refusal.code,
-                    "Under 'parkKey', all dead letters of a key must be retried together. Those at positions "
+                    "All dead letters of a key must be retried together. Those at positions "
                         + "\(letters.map(\.position).text)\(more) have the same keys and are not selected, so the "
                         + "retried ones would be parked again. Nothing was queued.",
                     next: "\(command) --key \(shellQuoted(letters[0].write.keyText))",

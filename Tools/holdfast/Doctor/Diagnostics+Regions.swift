@@ -6,7 +6,9 @@ extension Diagnostics {
     private static let watchMilliseconds: Int64 = 1000
 
     mutating func examineRegions(_ state: StoreState, _ reader: StoreReader) {
-        let (standing, errors) = (stalledRegions(state, reader), StoreLocation(store).sendErrors())
+        let standing = stalledRegions(state, reader)
+        let stored = state.failures.mapValues { "\($0.text) (at \($0.at.text))" }
+        let errors = StoreLocation(store).sendErrors().merging(stored) { live, _ in live }
         let blockage = BlockedPrimary(state, in: store)
         let longest = isDiskFull ? state.queues.max { $0.storedBytes < $1.storedBytes } : nil
         if state.machine.leases.awaitsPrimary, state.wal == nil {
@@ -22,12 +24,14 @@ extension Diagnostics {
         for (status, queue) in state.regions {
             let before = results.count
             var health = Health.Region(status, queue, now: state.now)
-            if errors[queue.region] != nil || standing.contains(queue.region) { health.isFailing = true }
+            if errors[queue.region] != nil && !queue.isPaused || standing.contains(queue.region) {
+                health.isFailing = true
+            }
             let problems = health.problems
             if state.wal == nil { checkLosses(queue, problems, state) } else { checkDatabase(queue, state) }
             if let problem = blockage?.problem(of: queue.region) { warn(queue, problem.finding, problem.action) }
             checkLateWrites(status, queue, state)
-            if problems.contains(.paused) { explainPause(queue, state) }
+            if problems.contains(.paused) { explainPause(queue, state, errors[queue.region]) }
             if problems.contains(.sendsFail), state.superblock.backedUp == nil {
                 explainStall(queue, state, errors[queue.region])
             }
@@ -184,12 +188,12 @@ extension Diagnostics {
         return Set(same.map(\.region))
     }
 
-    private mutating func explainPause(_ queue: QueueStatistics, _ state: StoreState) {
+    private mutating func explainPause(_ queue: QueueStatistics, _ state: StoreState, _ error: String?) {
         let why = queue.pauseReason.isEmpty ? "" : " (\(queue.pauseReason))"
         let until = queue.pausedUntil.map { " until \($0.text)" } ?? ""
         warn(
             queue,
-            "Replay to this region is paused\(until)\(why).",
+            "Replay to this region is paused\(until)\(why)." + (error.map { " The last error: \($0)." } ?? ""),
             advice("region resume", "--region \(queue.region)", state)
         )
     }
@@ -218,17 +222,20 @@ extension Diagnostics {
         } else if queue.attempts > 0 {
             let remedy =
                 "Fix the receiver, or turn rejected writes into dead letters. "
-                + advice("region replay", "--region \(queue.region) --attempts-max 5 --exhausted park", state)
+                + advice("region replay", "--region \(queue.region) --attempts-max 5 --exhausted parkKey", state)
             warn(
                 queue,
-                "The region has rejected the write at position \(queue.headPosition) \(times), and \(waiting).",
-                "The log of the sending process has the region's response. \(remedy)"
+                "The region has rejected the batch at position \(queue.headPosition) \(times), and \(waiting)."
+                    + (error.map { " The last error: \($0)." } ?? ""),
+                remedy
             )
         } else if let error {
+            let isSent = holder != nil || (try? FileLock.isHeld(TransientStore.lockPath(store, queue.region))) == true
             warn(
                 queue,
                 "\(waiting), and the last send has failed: \(error).",
-                "Check the region's receiver. Failed sends are retried."
+                "Check the region's receiver. "
+                    + (isSent ? "Failed sends are retried." : "Then start the service, or run 'holdfast replay'.")
             )
         } else if holder == nil, (try? FileLock.isHeld(TransientStore.lockPath(store, queue.region))) == true {
             warn(

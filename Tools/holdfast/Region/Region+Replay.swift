@@ -9,6 +9,10 @@ enum ExhaustionArgument: String, CaseIterable, ExpressibleByArgument, Sendable {
     fileprivate var policy: ReplaySettings.Exhaustion? { .init(name: rawValue) }
 }
 
+enum ReceiptsArgument: String, CaseIterable, ExpressibleByArgument, Sendable {
+    case auto, required, off
+}
+
 extension Region {
     struct Replay: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
@@ -20,8 +24,8 @@ extension Region {
                 the store, and apply to 'holdfast replay' and to every service that delivers from it.
 
                 Once the region has refused an entry --attempts-max times, the --exhausted policy applies: 'halt' \
-                pauses the replay, 'park' makes the entry a dead letter, and 'parkKey' also makes dead letters of all \
-                later writes with the same key.
+                pauses the replay, and 'parkKey' makes the entry a dead letter. Later writes with the key of a dead \
+                letter become dead letters too, except under 'park', which lets them overtake it.
 
                 Examples:
                   holdfast region replay ./store --region eu-west-1
@@ -72,6 +76,10 @@ extension Region {
         var backoffBase: DurationArgument?
         @Option(help: ArgumentHelp("The upper limit of the retry delay.", valueName: "duration"))
         var backoffMax: DurationArgument?
+        @Option(
+            help: "Whether a response needs the header Holdfast-Applied; auto demands it after ten minutes with it."
+        )
+        var receipts: ReceiptsArgument?
         @OptionGroup var format: FormatOption
 
         private var region: RegionID { named.name }
@@ -136,7 +144,7 @@ extension Region {
 
         private var setsAnything: Bool {
             batchEntries != nil || batchBytes != nil || rate != nil || bytesRate != nil || timeout != nil
-                || attemptsMax != nil || exhausted != nil || backoffBase != nil || backoffMax != nil
+                || attemptsMax != nil || exhausted != nil || backoffBase != nil || backoffMax != nil || receipts != nil
         }
 
         func run() async throws {
@@ -181,6 +189,9 @@ extension Region {
             if let policy = exhausted?.policy { settings.exhaustion = policy }
             if let backoffBase { settings.backoffBaseMilliseconds = UInt32(clamping: backoffBase.milliseconds) }
             if let backoffMax { settings.backoffMaxMilliseconds = UInt32(clamping: backoffMax.milliseconds) }
+            if let rule = receipts.flatMap({ ReplaySettings.Receipts(rawValue: $0.rawValue) }) {
+                settings.receipts = rule
+            }
             return settings
         }
     }
@@ -211,6 +222,7 @@ extension ReplaySettings {
             Field("exhausted", exhaustion.name, as: "after the last attempt", refused + unused),
             Field(json: "backoffBaseMs", base), Field(json: "backoffMaxMs", most),
             Field(text: "wait after a failure", "up to \(durationText(base)), doubling up to \(durationText(most))"),
+            Field("receipts", receipts.rawValue),
         ]
     }
 }

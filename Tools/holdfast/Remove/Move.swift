@@ -136,8 +136,8 @@ struct Move: AsyncParsableCommand, Interruptible {
         }
         if plan.heldBack > 0 {
             sentences.append(
-                "\(counted(plan.heldBack, "write stays", "writes stay")) in '\(region)', because 'parkKey' lets no "
-                    + "write overtake a dead letter of its key. Retry or drop the dead letters, and move again."
+                "\(counted(plan.heldBack, "write stays", "writes stay")) in '\(region)', because no write may "
+                    + "overtake a dead letter of its key. Retry or drop the dead letters, and move again."
             )
         }
         throw Failure(
@@ -190,6 +190,17 @@ struct Move: AsyncParsableCommand, Interruptible {
             )
         }
         let findings = plan.findings
+        if let unseen = plan.unseenWrites {
+            throw Failure(
+                .other,
+                code: OrderFindings.unknownCode,
+                "Nothing was moved, because the order is unknown: \(unseen). A moved write would overwrite a newer one "
+                    + "of its key. Compare the entries with the region's data, and drop the outdated ones. If the order "
+                    + "is right, every write counts, or the receiver compares times or clocks, use --force.",
+                next: "holdfast records \(shellQuoted(argument.store)) --region \(region)",
+                [("region", region.json), ("entries", plan.tally.entries.json)]
+            )
+        }
         guard plan.policy == .refuse, let first = findings.positions.first else { return plan }
         let count = counted(UInt64(findings.positions.count), "write")
         throw Failure(
@@ -227,7 +238,7 @@ struct Move: AsyncParsableCommand, Interruptible {
 
     private func printPlan(_ plan: MovePlan) throws {
         let (store, warning) = (toStore.map { " in \($0)" } ?? "", try inFlightWarning(plan.source, argument.path))
-        let (order, row) = (plan.orderWarning(), plan.source.row)
+        let row = plan.source.row
         let command = Advice.typedCommand(without: "--if-plan") + (through != nil ? "" : " --through \(plan.through)")
         try format.forObject.printPlan(
             "move \(counted(plan.tally.entries, "entry", "entries")) from '\(region)' to "
@@ -242,7 +253,6 @@ struct Move: AsyncParsableCommand, Interruptible {
                 Field(text: "source", "'\(region)' will lack these writes, and be marked as needing a resync")
                     .only(if: plan.tally.entries > 0),
                 Field("warning", warning).only(if: warning != nil),
-                Field("orderWarning", order, as: "warning").only(if: order != nil),
             ],
             next: try plan.digest().digest.applied(by: command)
         )

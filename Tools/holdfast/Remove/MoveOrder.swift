@@ -22,6 +22,8 @@ struct MoveOrder {
     /// The source's writes that the target has accepted too, and for each key the position of the last one.
     private var (shared, lastShared) = (NewerWrites(), [[UInt8]: UInt64]())
     private var sharedIdentities = IdentitySet()
+    /// The number of writes that the target holds and has not got from this source.
+    private(set) var heldOthers: UInt64 = 0
 
     init(_ source: QueueAges, queue: UInt32, in store: StoreID?, earlierRuns: [ClosedRange<UInt64>], tracksSource: Bool)
     {
@@ -46,9 +48,13 @@ struct MoveOrder {
     mutating func noteTarget(_ write: OutstandingWrite, _ age: WriteAge) {
         guard !sharedIdentities.contains(write.identity) else { return }
         if !tracksSource { foreign.track(write.key) }
-        guard foreign.isTracking(write.key), let place = age.place, place.store == sourceStore,
-            place.queue == sourceQueue, let run = earlierRuns.first(where: { $0.contains(place.position) })
-        else { return foreign.record(write.key, age: age) }
+        guard let place = age.place, place.store == sourceStore, place.queue == sourceQueue,
+            let run = earlierRuns.first(where: { $0.contains(place.position) })
+        else {
+            heldOthers += 1
+            return foreign.record(write.key, age: age)
+        }
+        guard foreign.isTracking(write.key) else { return }
         moved[run.upperBound, default: NewerWrites()].track(write.key)
         moved[run.upperBound]?.record(write.key, age: age)
     }

@@ -25,7 +25,7 @@ struct MovePlan {
     private(set) var findings = OrderFindings()
     /// The entries that `--drop-replaced` deletes.
     private(set) var dropped = SelectedEntries()
-    /// The positions of the entries that stay in the source, because their order is unknown or because of `parkKey`.
+    /// The positions of the entries that stay in the source, because their order is unknown or their key is held back.
     private(set) var staying: Set<UInt64> = []
     /// The number of entries that stay behind a dead letter of their key.
     private(set) var heldBack: UInt64 = 0
@@ -41,6 +41,10 @@ struct MovePlan {
     /// The receipt of an opposite move that had left entries behind, but removed all that it copied, before this plan.
     private var finishedOpposite: MoveReceipt?
     private var isTargetRestored = false
+    /// The number of writes that the target has accepted from this source, in earlier moves or in another way.
+    private var ownAccepted: UInt64 = 0
+    /// Whether the move would add any write to the target.
+    private var addsWrites = false
     /// Whether the move carries the source's resync mark to the target.
     private(set) var hasSourceLostWrites = false
 
@@ -81,6 +85,9 @@ struct MovePlan {
             earlierRuns: changes.moves(outOf: source.row.number).filter { $0.target == name }.map(\.positions),
             tracksSource: source.row.entries < target.row.entries + target.row.counters.dead
         )
+        ownAccepted = changes.removals.filter {
+            $0.intent.action == .move && $0.intent.queue == source.row.number && $0.intent.target == name
+        }.reduce(0) { $0 &+ $1.entries }
         if let receipt = oppositeReceipt(changes), try there.fingerprint(at: receipt.through, of: targetRegion) == 0 {
             finishedOpposite = receipt
         }
@@ -116,22 +123,14 @@ struct MovePlan {
     /// Whether the target has accepted a write with this identity, and no longer holds it.
     func hasLeftTarget(_ identity: WriteIdentity) -> Bool { seen.contains(identity) && !held.contains(identity) }
 
-    /// Warns of the writes in the target whose keys could not be compared with the moved ones; nil if there are none.
-    func orderWarning(hasOtherWriter: Bool = false) -> String? {
-        let (row, queue) = (target.row, "the queue of '\(target.region)'")
-        let hasLeft = row.entries + row.counters.dead < row.counters.accepted || row.startPosition > 1
-        guard policy != .force, tally.entries > 0, hasLeft || hasOtherWriter || isTargetRestored else { return nil }
-        let unseen =
-            if hasLeft {
-                "Writes have already left \(queue)."
-            } else if hasOtherWriter {
-                "Writes were appended to \(queue) during the move."
-            } else {
-                "The target's store was restored, and lacks the writes that were accepted after its backup."
-            }
-        return unseen
-            + " If any is newer than a moved write of the same key, the older value will overwrite it, unless the "
-            + "receiver compares times or clocks."
+    /// Says why the target's region may have writes that cannot be compared with the moved ones; nil if it has none.
+    var unseenWrites: String? {
+        guard policy != .force, addsWrites else { return nil }
+        let others = target.row.counters.accepted - min(target.row.counters.accepted, ownAccepted)
+        if others > order.heldOthers || target.row.startPosition > 1 {
+            return "writes have already left the queue of '\(target.region)'"
+        }
+        return isTargetRestored ? "the target's store was restored, and lacks the writes after its backup" : nil
     }
 
     /// The plan's digest, and whether an earlier run has begun to apply a plan for the same entries.
@@ -174,6 +173,7 @@ struct MovePlan {
         try scan.forEach(in: source, EntrySelection()) { entry in
             let identity = identities.write(of: entry).identity
             order.noteSource(entry, acceptedAs: seen.contains(identity) ? identity : nil)
+            if seen.contains(identity) { ownAccepted += 1 }
             return true
         }
         order.finishSource()
@@ -201,9 +201,9 @@ struct MovePlan {
             try reader.withSnapshot { (view) throws(HoldfastError) in try view.replaySettings(queue.region).exhaustion }
         }
         var keys: Set<[UInt8]> = []
-        guard policies.contains(.parkKey) else { return keys }
+        guard policies.contains(where: \.holdsBackKeys) else { return keys }
         try here.eachDeadLetter(source.region) { letter in
-            keys.insert(letter.write.key)
+            if !letter.isLateWrite { keys.insert(letter.write.key) }
             return true
         }
         return keys
@@ -242,6 +242,7 @@ struct MovePlan {
             return true
         }
         try scan.checkDamage(others: "unchanged")
+        addsWrites = added.entries > 0
         try checkRoom(for: added)
     }
 

@@ -44,7 +44,12 @@ final class QueueMove {
         return FileSystem.realPath(StoreLocation(path).store) == FileSystem.realPath(StoreLocation(other).store)
     }
 
-    var orderWarning: String? { plan.orderWarning(hasOtherWriter: hasOtherWriter) }
+    var orderWarning: String? {
+        guard plan.policy != .force, plan.tally.entries > 0, hasOtherWriter else { return nil }
+        return "Writes were appended to the queue of '\(plan.target.region)' during the move. If any is newer than a "
+            + "moved write of the same key, the older value will overwrite it, unless the receiver compares times or "
+            + "clocks."
+    }
 
     /// The output fields that say which removed entries the source's region can have nevertheless.
     var warningFields: [Field] {
@@ -124,7 +129,11 @@ final class QueueMove {
                 && ranges.count < RemovalStep.rangesMax && entry.position != plan.identities.receivedThrough
         }
         try scan.checkDamage(others: "unchanged")
-        return entries
+        // Each call ends an append in the target, so leave an incomplete one to the next call.
+        guard entries.last?.position != plan.identities.receivedThrough,
+            let last = entries.lastIndex(where: { !$0.continues })
+        else { return entries }
+        return Array(entries[...last])
     }
 
     /// Gives the target's service up to `--wait` to deliver some of its full queue.
@@ -140,7 +149,8 @@ final class QueueMove {
         guard evicted == 0, let first = entries.first, let last = entries.last else { return }
         var (writes, requeue) = ([OutstandingWrite](), Requeue(receipt: plan.identities.receipt(through: last)))
         for entry in entries {
-            let write = plan.identities.write(of: entry)
+            var write = plan.identities.write(of: entry)
+            write.endsAppend = !entry.continues
             guard !plan.hasLeftTarget(write.identity) else { continue }
             writes.append(write)
             requeue.sources.extend(by: plan.order.provenance(of: entry))

@@ -13,7 +13,8 @@ struct Replay: AsyncParsableCommand {
             With --post, each batch is sent by HTTP POST as JSON lines, in the format of 'drain'. The response status \
             determines what happens next:
 
-              2xx          delivered: the entries are removed from the queue
+              2xx          delivered: the entries are removed from the queue, unless the
+                           response is a 207, a web page or lacks a demanded receipt
               no response  the region is unreachable: the batch is retried
               408, 421, 425, 429, 499, 502-504, 507, 509, 520-530, 598, 599
                            unavailable: retried after Retry-After (at most 5 minutes)

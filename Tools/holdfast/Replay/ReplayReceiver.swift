@@ -35,6 +35,7 @@ final class ReplayReceiver: Sendable {
 
     private struct State: Sendable {
         var tally = Tally()
+        var sink: HTTPSink?
         var progress: Progress?
         var entries: UInt64 = 0
         /// Whether the replay is shutting down, in which case a killed command is not reported as a timeout.
@@ -119,7 +120,7 @@ final class ReplayReceiver: Sendable {
     /// `isPipelined`: Whether the batch was sent while an earlier one was in flight. A failure of the earlier batch
     /// cancels this send, and that cancellation is not counted as another failure.
     private func record(_ batch: ReplayBatch, isPipelined: Bool = false, _ send: () async throws -> Void) async throws {
-        if isOutputClosed { throw RegionUnavailable(Self.closedText) }
+        if isOutputClosed { throw RegionUnavailable(own: Self.closedText) }
         if let misdirected { throw RegionUnavailable(misdirected) }
         let started = System.monotonicNanoseconds
         func milliseconds() -> UInt64 { (System.monotonicNanoseconds - started) / 1_000_000 }
@@ -153,16 +154,19 @@ final class ReplayReceiver: Sendable {
         // do not count the failure as a refusal of the batch.
         if File.standardOutput.isReaderGone {
             state.withLock { $0.isOutputClosed = true }
-            return RegionUnavailable(Self.closedText)
+            return RegionUnavailable(own: Self.closedText)
         }
         let size = batch.largeWriteNote.map { ". \($0)" } ?? ""
+        // Unless a person reads it, standard error is a log, in which the receiver's text must not end up.
+        let failure = SendFailure(error)
+        let text = isVerbose || isatty(STDERR_FILENO) == 1 ? failure.text : failure.summary
         let (isReported, number, failed) = state.withLock { state in
             let (outcome, reason) =
                 switch error {
-                case let unavailable as RegionUnavailable: ("unavailable", unavailable.description)
+                case is RegionUnavailable: ("unavailable", text)
                 case is CancellationError where state.isEnding: ("killed", "the replay was cancelled")
                 case is CancellationError: ("killed", "it took longer than 'region replay --timeout' allows" + size)
-                default: ("refused", "\(error)")
+                default: ("refused", text)
                 }
             if outcome == "refused" { state.tally.refused += 1 } else { state.tally.unavailable += 1 }
             let failed = Failed(positions: batch.first...batch.through, outcome: outcome, reason: reason)
@@ -185,7 +189,9 @@ final class ReplayReceiver: Sendable {
     /// Returns once the region's server has responded to a probe.
     func probe() async throws { try await sink()?.probe() }
 
-    func probeReadingDelay() async throws -> Int64? { try await sink()?.probeReadingDelay() }
+    func probe(naming confirmed: WriteIdentity?) async throws -> ProbeResponse {
+        try await sink()?.probe(naming: confirmed) ?? ProbeResponse()
+    }
 
     /// Reaps the zombie processes that `--exec` commands have left behind.
     ///
@@ -196,13 +202,12 @@ final class ReplayReceiver: Sendable {
         isCommanding.withLock { if !$0 { while waitpid(-1, nil, WNOHANG) > 0 {} } }
     }
 
-    /// The region's reason for refusing a batch.
-    private struct Refused: Error, CustomStringConvertible {
-        var description: String
-    }
-
+    /// The sink is kept, because it remembers whether the servers behind a proxy have failed.
     private func sink() throws -> HTTPSink? {
-        try transport.sink(DeliveryPath().appending(region, of: turns.storeID)) { [turns] in turns.epoch }
+        if let sink = state.withLock(\.sink) { return sink }
+        let sink = try transport.sink(DeliveryPath().appending(region, of: turns.storeID)) { [turns] in turns.epoch }
+        state.withLock { $0.sink = sink }
+        return sink
     }
 
     private func run(_ command: String, _ batch: ReplayBatch) async throws {
@@ -228,7 +233,7 @@ final class ReplayReceiver: Sendable {
                 if isVerbose, !asJSON { try? File.standardError.write(bytes) }
             }
         } catch {
-            throw RegionUnavailable("the command could not be started: \(error.description)", isUnreachable: true)
+            throw RegionUnavailable(own: "the command could not be started: \(error.description)", isUnreachable: true)
         }
         try checkOutcome(left, input)
     }
@@ -238,16 +243,19 @@ final class ReplayReceiver: Sendable {
         let said = line.isEmpty ? "" : ": \(line)"
         switch left.ending {
         case .signalled(9) where Task.isCancelled: throw CancellationError()
-        case .signalled(let number): throw RegionUnavailable("signal \(number) ended the command\(said)")
+        case .signalled(let number): throw RegionUnavailable(own: "signal \(number) ended the command", quoting: said)
         case .exited(0): try checkInputWasRead(left.inputRead, input)
         case .exited(let code) where meansUnreachable(code):
             // Exit code 75 (EX_TEMPFAIL) can also mean that the region is overloaded. With any other of these codes, a
             // command that read none of its input cannot have sent anything, so the region counts as unreachable.
             throw RegionUnavailable(
-                "the command ended with exit \(code)\(said)",
+                own: "the command ended with exit \(code)",
+                quoting: said,
                 isUnreachable: code != 75 && left.inputRead == 0
             )
-        case .exited(let code): throw Refused(description: line.isEmpty ? "the command ended with exit \(code)" : line)
+        case .exited(let code):
+            let summary = "the command ended with exit \(code)"
+            throw BatchRejected(line.isEmpty ? summary : line, summary: summary)
         }
     }
 
@@ -278,7 +286,7 @@ final class ReplayReceiver: Sendable {
         let newline = UInt8(ascii: "\n")
         let (lines, all) = (input.prefix(read).count { $0 == newline }, input.count { $0 == newline })
         throw RegionUnavailable(
-            "the command ended with exit 0, but it had read only \(lines) of \(all) entries "
+            own: "the command ended with exit 0, but it had read only \(lines) of \(all) entries "
                 + "(\(read) of \(input.count) bytes): it has to read its standard input to the end"
         )
     }

@@ -53,7 +53,7 @@ final class ReplayRun: Sendable {
         service = ReplayService(
             turns,
             sinks: [turns.region: { batch in try await receiver.send(batch) }],
-            probes: receiver.isHTTP ? [turns.region: { try await receiver.probeReadingDelay() }] : [:],
+            probes: receiver.isHTTP ? [turns.region: { try await receiver.probe(naming: $0) }] : [:],
             targets: receiver.isHTTP ? [turns.region: receiver] : [:],
             graceMilliseconds: Self.graceMilliseconds
         )

@@ -41,9 +41,13 @@ struct DatabaseLink: Sendable {
             replay.status.withLock { $0.lastError = nil }
             return response.withLock { $0 }
         }
-        replay.status.withLock { $0.lastError = reason }
+        replay.status.withLock { $0.lastError = reason.text }
         if unverified.admit() != nil {
-            replay.log(.warning, "The region's database cannot be verified; retrying", ["holdfast.error": "\(reason)"])
+            replay.log(
+                .warning,
+                "The region's database cannot be verified; retrying",
+                ["holdfast.error": "\(reason.summary)"]
+            )
         }
         return nil
     }

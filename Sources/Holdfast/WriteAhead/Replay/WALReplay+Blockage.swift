@@ -36,7 +36,7 @@ extension WALReplay {
         guard let error = attempt.outcome.failure else { return }
         var hasHung = attempt.milliseconds >= DatabaseLink.responseMilliseconds
         if case .unavailable(let cause) = attempt.outcome, cause.isUnreachable { hasHung = false }
-        let isBlocked = hasHung || error.contains(HoldfastError.notAppliedMarker)
+        let isBlocked = hasHung || error.text.contains(HoldfastError.notAppliedMarker)
         blockage = isBlocked ? blockage ?? Blockage(since: attempt.started, head: wal.head) : nil
     }
 

@@ -129,6 +129,7 @@ struct ReplicaState: Sendable {
         let append = try format("A committed append") { () throws(FormatError) in try CommittedAppend(envelope) }
         let time = append.hasPlausibleTime ? append.time : nil
         applied.numbering?.recordWrite(at: time, logTime: applied.time)
+        transaction.hasDeliveryRules = applied.version >= FailoverCommand.deliveryVersion
         try transaction.appendCommitted(
             append.writes,
             to: append.regions,

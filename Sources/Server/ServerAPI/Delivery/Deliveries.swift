@@ -28,9 +28,11 @@ package final class Deliveries: Sendable {
         var attempt: Int
         /// When the send failed, in milliseconds since 1970.
         var at: Int64
+        /// Whether the batch was a single append, which the replay does not split to find the write that is at fault.
+        var isOneAppend = false
 
-        /// The position of the refused write; nil until the replay has isolated it in a batch of one.
-        var refusedPosition: UInt64? { reason == .refused && positions.count == 1 ? positions.lowerBound : nil }
+        /// The position of the refused write or append; nil until the replay has isolated it in a batch of its own.
+        var refusedPosition: UInt64? { reason == .refused && isOneAppend ? positions.lowerBound : nil }
     }
 
     private struct Region: Sendable {
@@ -39,7 +41,7 @@ package final class Deliveries: Sendable {
         var failure: Failure?
         /// The last refusal that was logged, used to suppress repeated log messages.
         ///
-        /// It consists of the batch's first position, whether the batch had only one write, and the time of logging.
+        /// It consists of the batch's first position, whether the batch had only one append, and the time of logging.
         var logged: (position: UInt64, isAlone: Bool, at: Int64)?
     }
 
@@ -75,7 +77,10 @@ package final class Deliveries: Sendable {
         }
 
         func probe() async throws { try await target.probe() }
-        func probeReadingDelay() async throws -> Int64? { try await target.probeReadingDelay() }
+
+        func probe(naming confirmed: WriteIdentity?) async throws -> ProbeResponse {
+            try await target.probe(naming: confirmed)
+        }
     }
 
     private func record<Value>(
@@ -93,7 +98,7 @@ package final class Deliveries: Sendable {
         } catch {
             let milliseconds = System.elapsedMilliseconds - begun
             if let (reason, text) = await classify(error, after: milliseconds, batch, store) {
-                recordFailure(reason, text, batch)
+                recordFailure(reason, text, batch, summary: SendFailure(error).summary)
             }
             throw error
         }
@@ -119,14 +124,15 @@ package final class Deliveries: Sendable {
         }
     }
 
-    private func recordFailure(_ reason: Reason, _ text: String, _ batch: ReplayBatch) {
+    private func recordFailure(_ reason: Reason, _ text: String, _ batch: ReplayBatch, summary: String) {
         let failure = Failure(
             reason: reason,
             text: text,
             positions: batch.first...max(batch.first, batch.through),
             write: batch.entries.first?.write.identity,
             attempt: batch.attempt,
-            at: System.wallMilliseconds
+            at: System.wallMilliseconds,
+            isOneAppend: batch.entries.dropLast().allSatisfy(\.continues)
         )
         let isNews = regions.withLock { regions -> Bool in
             var region = regions[batch.region] ?? Region()
@@ -143,20 +149,17 @@ package final class Deliveries: Sendable {
             return true
         }
         // Log only refusals here, because `ReplayService` logs all other kinds of failure.
-        if reason == .refused, isNews { log(failure, batch.region) }
+        if reason == .refused, isNews { log(failure, summary, batch.region) }
     }
 
-    private func log(_ failure: Failure, _ region: RegionID) {
+    private func log(_ failure: Failure, _ summary: String, _ region: RegionID) {
         var metadata: Logger.Metadata = [
             "holdfast.region": "\(region)", "holdfast.position": "\(failure.positions.lowerBound)",
-            "holdfast.attempt": "\(failure.attempt)", "holdfast.error": "\(failure.text)",
+            "holdfast.attempt": "\(failure.attempt)", "holdfast.error": "\(summary)",
         ]
+        if failure.positions.count > 1 { metadata["holdfast.last"] = "\(failure.positions.upperBound)" }
         guard failure.refusedPosition != nil else {
-            metadata["holdfast.last"] = "\(failure.positions.upperBound)"
-            logger.warning(
-                "The region refused a batch; sending smaller ones to find the refused write",
-                metadata: metadata
-            )
+            logger.warning("The region refused a batch; GET /deliveries has its response", metadata: metadata)
             return
         }
         if let write = failure.write {
@@ -164,7 +167,8 @@ package final class Deliveries: Sendable {
             metadata["holdfast.incarnation"] = "\(write.incarnation)"
             metadata["holdfast.sequence"] = "\(write.sequence)"
         }
-        logger.warning("The region refused a write; later writes are blocked behind it", metadata: metadata)
+        let what = failure.positions.count > 1 ? "an append" : "a write"
+        logger.warning("The region refused \(what); later writes are blocked behind it", metadata: metadata)
     }
 
     // MARK: Reporting

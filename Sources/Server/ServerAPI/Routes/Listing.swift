@@ -66,7 +66,7 @@ extension NodeAPI {
                     from: nil,
                     entriesMax: most,
                     bytesMax: APIResponse.listBytes
-                )
+                ).endingBetweenAppends
                 return try .list(head.entries.map { $0.json(region, .base64) }, for: query)
             }
         }

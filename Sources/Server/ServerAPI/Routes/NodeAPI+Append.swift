@@ -7,15 +7,15 @@ internal import HoldfastTextFormats
 extension NodeAPI {
     /// Queues the writes in the body of a request.
     func append(_ request: APIRequest) async throws -> APIResponse {
-        let (writes, areEntries) = try Self.writes(in: request)
+        let (writes, decoder) = try Self.writes(in: request)
         let epoch = try request.query.number("epoch")
         guard request.query["except"] == nil else {
-            return try await appendFromRegion(writes, areEntries, epoch, request)
+            return try await appendFromRegion(writes, decoder, epoch, request)
         }
         let regions = try request.query.regions()
         let target = try backend.requireTarget()
-        guard request.via == nil, !areEntries else {
-            return try await appendDelivery(writes, areEntries, via: request.via, to: regions) { requeue in
+        guard request.via == nil, !decoder.hasOldWrites else {
+            return try await appendDelivery(writes, decoder, via: request.via, to: regions) { requeue in
                 try await target.append(writes, to: regions, ifEpoch: epoch, waitMilliseconds: 0, as: requeue)
             }
         }
@@ -25,7 +25,7 @@ extension NodeAPI {
     /// Queues writes for all regions except their sender.
     @inline(never) private func appendFromRegion(
         _ writes: AppendWrites,
-        _ areEntries: Bool,
+        _ decoder: InputWrites,
         _ epoch: UInt64?,
         _ request: APIRequest
     ) async throws -> APIResponse {
@@ -33,7 +33,7 @@ extension NodeAPI {
         let (sender, commutes) = (try request.query.region("except"), try request.query.flag("commutes"))
         let target = try backend.requireTarget()
         let others = try target.regions(except: sender)
-        return try await appendDelivery(writes, areEntries, via: request.via, to: others) { requeue in
+        return try await appendDelivery(writes, decoder, via: request.via, to: others) { requeue in
             try await target.append(
                 writes,
                 except: sender,
@@ -48,32 +48,32 @@ extension NodeAPI {
     /// Queues writes that come from another queue with `append`, and checks that they are not in a loop.
     @inline(never) private func appendDelivery(
         _ writes: AppendWrites,
-        _ areEntries: Bool,
+        _ decoder: InputWrites,
         via path: DeliveryPath?,
         to regions: [RegionID],
         _ append: (Requeue?) async throws -> [AppendReceipt]
     ) async throws -> APIResponse {
+        let areEntries = decoder.hasOldWrites
         let receipts = try await loops.withLoopCheck(path, to: regions, of: backend) {
             try await append(areEntries ? Requeue() : nil)
         }
         if areEntries, case .known(let known) = writes {
             for receipt in receipts { try await loops.checkNotMoved(known, receipt, of: backend) }
         }
-        return Self.response(receipts)
+        var response = Self.response(receipts)
+        response.receipt = decoder.place
+        return response
     }
 
     @inline(never) private static func response(_ receipts: [AppendReceipt]) -> APIResponse {
         .json(.array(receipts.map { $0.written }))
     }
 
-    /// Parses a body in any form that `holdfast append` accepts.
-    ///
-    /// `areEntries` says whether any write has a position or an enqueue time, as the entries of a queue do.
-    @inline(never) private static func writes(in request: APIRequest) throws -> (AppendWrites, areEntries: Bool) {
+    /// Parses a body in any form that `holdfast append` accepts, and also returns the decoder that has read it.
+    @inline(never) private static func writes(in request: APIRequest) throws -> (AppendWrites, InputWrites) {
         if let writes = onlyWrite(in: request.body) { return writes }
         var splitter = ObjectSplitter(lengthMax: APIRequest.bodyBytesMax)
-        var (decoder, bytes) = (InputWrites(), 0)
-        var (known, new): ([OutstandingWrite], [NewWrite]) = ([], [])
+        var (writes, bytes) = (RequestWrites(), 0)
         var rest = request.body[...]
         while true {
             // Parse the body in chunks, to avoid a second copy of it in memory.
@@ -85,26 +85,20 @@ extension NodeAPI {
                 throw BadRequest("The body is \(error.what), not JSON. \(error.advice)")
             }
             while let object = splitter.next() {
-                let input: InputWrite
-                do throws(MalformedLine) { input = try decoder.decode(object) } catch {
+                do throws(MalformedLine) { bytes += try writes.add(object) } catch {
                     throw BadRequest("\(object.place(line: error.line).name): \(error.reason).")
                 }
-                switch input {
-                case .known(let write): known.append(write)
-                case .new(let write): new.append(write)
-                }
                 // The store checks these limits too, but the rest of the body could be millions of writes.
-                bytes += input.rawBytes
-                try StoreLimits.checkCall(known.count + new.count, isAll: false)
+                try StoreLimits.checkCall(writes.count, isAll: false)
                 try StoreLimits.checkCall(bytes: bytes, isAll: false)
             }
-            try request.reserveWrites?(known.count + new.count)
-            if piece.isEmpty { return (new.isEmpty ? .known(known) : .new(new), decoder.hasOldWrites) }
+            try request.reserveWrites?(writes.count)
+            if piece.isEmpty { return (writes.new.isEmpty ? .known(writes.known) : .new(writes.new), writes.decoder) }
         }
     }
 
     /// Decodes the usual body, a short line with one valid write, which needs no splitting; nil for any other body.
-    private static func onlyWrite(in body: [UInt8]) -> (AppendWrites, areEntries: Bool)? {
+    private static func onlyWrite(in body: [UInt8]) -> (AppendWrites, InputWrites)? {
         guard body.count <= 4096, body.first == UInt8(ascii: "{") else { return nil }
         // Unlike `contains`, this loop has no branch, so the compiler can vectorise it.
         var lineEnds: UInt8 = 0
@@ -112,8 +106,8 @@ extension NodeAPI {
         var decoder = InputWrites()
         guard lineEnds == 0, let write = try? decoder.decode(InputObject(body)) else { return nil }
         switch write {
-        case .known(let write): return (.known([write]), decoder.hasOldWrites)
-        case .new(let write): return (.new([write]), decoder.hasOldWrites)
+        case .known(let write): return (.known([write]), decoder)
+        case .new(let write): return (.new([write]), decoder)
         }
     }
 }

@@ -74,7 +74,7 @@ extension Schema {
         "origin?": .region, "incarnation?": .count, "sequence?": .count, "kind?": .choice(["put", "delete"]),
         "key?": .text,
         "keyBase64?": .text, "value?": .text, "valueBase64?": .text, "clockBase64?": .text, "timestampMs?": .integer,
-        "keyHex?": .text, "valueHex?": .text, "clock?": .text, "clockHex?": .text,
+        "keyHex?": .text, "valueHex?": .text, "clock?": .text, "clockHex?": .text, "continues?": .flag,
     ]
     /// One write or an array of writes; both refer to one component, so that a generated client has one type for them.
     static let writes = Self(keywords: ["oneOf": JSON.array([namedWrite.json, list(namedWrite).json])])
@@ -86,5 +86,6 @@ extension Schema {
         "timeoutMs?": .count, "attemptsMax?": .count,
         "exhausted?": .choice(ReplaySettings.Exhaustion.allCases.map(\.name)),
         "backoffBaseMs?": .count, "backoffMaxMs?": .count,
+        "receipts?": .choice(ReplaySettings.Receipts.allCases.map(\.rawValue)),
     ]
 }

@@ -246,7 +246,7 @@ extension Deliveries {
         exposition.add(
             "holdfast_replay_refused_position",
             .gauge,
-            help: "The position of the write that the region refuses; 0 if there is none.",
+            help: "The first position of the append that the region refuses; 0 if there is none.",
             all.map { region, failure, _ in
                 ([("region", region.rawValue)], .whole(failure?.refusedPosition ?? 0))
             }

@@ -317,7 +317,7 @@ extension ClusterStatus {
             let advice = FailoverMachine.backlogAdvice(of: region.region, store: shellQuoted(address))
             return Problem(.sendsFail, text: refusal, advice: advice)
         }
-        let settings = #"'{"attemptsMax":5,"exhausted":"park"}'"#
+        let settings = #"'{"attemptsMax":5,"exhausted":"parkKey"}'"#
         return Problem(
             .sendsFail,
             text: "\(refusal) Repair the receiver, or set the write aside as a dead letter:",

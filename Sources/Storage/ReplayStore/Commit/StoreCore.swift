@@ -50,6 +50,8 @@ final class StoreCore {
     var history = EventHistory()
     /// Whether the rows of requeued entries are valid; if not, the first change rewrites them.
     var requeues = RequeueValidity.valid(trace: nil)
+    /// See ``StoreTransaction/hasDeliveryRules``.
+    var hasDeliveryRules = true
     /// The error for an append that would store new writes while the disk is full; nil if the disk has space.
     var spaceRefusal: HoldfastError?
     /// Whether the previous process closed the store cleanly, as opposed to crashing.

@@ -32,6 +32,14 @@ public struct DeadLetter: Sendable, Hashable {
     /// Whether an operator set the write aside, with `holdfast park` or `POST /remove`.
     public var isParkedByOperator: Bool { cause == .attempts && attempts == 0 && reason.hasPrefix(Self.parkedBy) }
 
+    static let lateCause = LeadCause(
+        by: "the controller",
+        reason: "a late write from this region's outbox, not delivered"
+    )
+
+    /// Whether this is a late write of the region itself, which no write for that region has to wait for.
+    package var isLateWrite: Bool { isParkedByOperator && reason == Self.reason(parkedBy: Self.lateCause) }
+
     /// The cause as the tool and the HTTP API print it.
     ///
     /// `operator` is not a case of ``Cause``, because that would break programs that switch over it.

@@ -6,6 +6,7 @@ package import ReplayFormat
 /// The position, key and age of an entry or a dead letter, without its value.
 package struct HeldWrite: Sendable {
     package let position: UInt64
+    package let identity: WriteIdentity
     package let key: [UInt8]
     package let age: WriteAge
 }
@@ -82,14 +83,18 @@ extension StoreReading {
             newer.record(write.key, age: write.age)
         }
         let restoredAt = try await read { $0.retainedChanges().lastRestore }
+        // This follows the scan, so that it covers the writes that have left the queue meanwhile.
+        let overtaken = try await read { (view) throws(HoldfastError) in try view.overtakenDeadLetters(of: region) }
         try await forEachDeadLetter(of: region, selection) { letter in
             let queued = newer.order(letter.key, to: letter.age)
             if queued != .older { findings.queuedKey = findings.queuedKey ?? letter.key }
             // A write that was retried and rejected again comes after the newer dead letters of its key.
             let order = max(queued, earlierLetters.order(letter.key, to: letter.age))
-            findings.add(order, for: letter.key, at: letter.position)
+            // A restored store lacks the writes that were accepted after its backup.
+            let isUnseen = overtaken(letter.position) || restoredAt.map(letter.age.mayPredate) == true
+            if isUnseen, order == .older { findings.hasUnseenWrites = true }
+            findings.add(max(order, isUnseen ? .unknown : .older), for: letter.key, at: letter.position)
             earlierLetters.record(letter.key, age: letter.age)
-            if let restoredAt, letter.age.mayPredate(restoredAt) { findings.predatesRestore = true }
         }
         return findings
     }
@@ -145,10 +150,37 @@ extension StoreReading {
                 return (step, try QueueAges(view, queue: row.number, positions: range))
             }
             for entry in step.entries {
-                body(HeldWrite(position: entry.position, key: entry.write.key, age: ages.age(of: entry)))
+                body(
+                    HeldWrite(
+                        position: entry.position,
+                        identity: entry.write.identity,
+                        key: entry.write.key,
+                        age: ages.age(of: entry)
+                    )
+                )
             }
             next = step.next
         }
+    }
+}
+
+extension StoreView {
+    /// Returns whether the dead letter at a position may have been overtaken by a write of its key.
+    fileprivate func overtakenDeadLetters(of region: RegionID) throws(HoldfastError) -> @Sendable (UInt64) -> Bool {
+        guard let row = try regionRow(region) else { throw .unknownRegion(region) }
+        var (late, run): (Set<UInt64>, ClosedRange<UInt64>?) = ([], nil)
+        try deadLetters(of: region) { (letter) throws(HoldfastError) in
+            if letter.isLateWrite { late.insert(letter.position) }
+            guard letter.position < row.headPosition else { return true }
+            let start = run.flatMap { $0.upperBound + 1 == letter.position ? $0.lowerBound : nil } ?? letter.position
+            run = start...letter.position
+            return true
+        }
+        // Without a record, any entry that has left the queue may have overtaken them, unless it is a dead letter too.
+        let lastLeft =
+            (run.flatMap { $0.upperBound + 1 == row.headPosition ? $0.lowerBound : nil } ?? row.headPosition) - 1
+        let last = try deliveries(to: region).overtakenThrough ?? lastLeft
+        return { [late] in $0 < last || late.contains($0) }
     }
 }
 

@@ -40,8 +40,8 @@ package struct OrderFindings: Sendable {
     private var undecidedKeys: Set<[UInt8]> = []
     /// The key of the first dead letter that a queued write speaks against; nil if only other dead letters do.
     package internal(set) var queuedKey: [UInt8]?
-    /// Whether a dead letter may be older than a restore, so that the store may never have seen its key's newer writes.
-    package internal(set) var predatesRestore = false
+    /// Whether an order is unknown because the newer writes may have left the queue, or never have been in it.
+    package var hasUnseenWrites = false
 
     package init() {}
 

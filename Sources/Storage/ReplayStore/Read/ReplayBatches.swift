@@ -1,5 +1,5 @@
 private import HoldfastBytes
-internal import HoldfastPlatform
+package import HoldfastPlatform
 public import RegionFailover
 public import ReplayFormat
 
@@ -25,6 +25,37 @@ public struct ReplayBatch: Sendable {
     package let gone: UInt64
     private let acknowledging: Acknowledging
 
+    /// The last write that the region has confirmed to a `ReplayService`; nil if none is known.
+    ///
+    /// A region that lacks it was restored or emptied. Send it with the batch, and call ``reportMissing()`` if the
+    /// receiver says so.
+    public var confirmed: WriteIdentity? { deliveries.confirmed }
+    /// The record of the region's deliveries, and the setting for receipts, when the batch was read.
+    package var deliveries = DeliveryRecord()
+    package var receipts = ReplaySettings.Receipts.auto
+    /// See ``DeliveryReport/heldBackAt``.
+    package var heldBackAt: UInt64?
+    /// The number of entries that the limits have allowed, before the batch was cut at the end of an append.
+    package let allowedCount: Int
+    /// What the transport has learned from the response; nil unless a replay sends the batch.
+    package var response: Lock<Response>?
+
+    package struct Response: Sendable {
+        /// Whether the region lacks ``ReplayBatch/confirmed``.
+        package var isMissing = false
+        /// A hash of the URL that has responded; nil for another transport than HTTP.
+        package var address: UInt64?
+        /// Whether the region has given a receipt, which any other transport does by returning.
+        package var hasReceipt = true
+
+        package init() {}
+    }
+
+    /// Reports that the region lacks ``confirmed``, so that the replay marks it as needing a resync.
+    ///
+    /// Call it before your sink returns. Do not call it if the receiver has merely forgotten that identity.
+    public func reportMissing() { response?.withLock { $0.isMissing = true } }
+
     /// Removes a batch from the queue that it was read from.
     package typealias Acknowledging = @Sendable (ReplayBatch) async throws(HoldfastError) -> AcknowledgeReceipt
 
@@ -37,6 +68,7 @@ public struct ReplayBatch: Sendable {
     ) {
         self.region = region
         entries = head.entries
+        allowedCount = max(head.allowedCount, head.entries.count)
         self.attempt = attempt
         queue = head.queue
         gone = head.gone
@@ -69,10 +101,23 @@ public struct ReplayBatch: Sendable {
     public func acknowledge() async throws(HoldfastError) -> AcknowledgeReceipt { try await acknowledging(self) }
 
     /// The batch's queue number and entry counts, which the transaction that acknowledges it needs.
-    package var sent: SentBatch { SentBatch(queue: queue, entries: UInt32(clamping: entries.count), goneBefore: gone) }
+    package var sent: SentBatch {
+        var sent = SentBatch(queue: queue, entries: UInt32(clamping: entries.count), goneBefore: gone)
+        sent.report = response?.withLock { response in
+            DeliveryReport(
+                confirmed: response.hasReceipt ? entries.lastIdentity : nil,
+                resyncs: deliveries.resyncs,
+                address: response.address,
+                heldBackAt: heldBackAt
+            )
+        }
+        return sent
+    }
 }
 
 /// The batches of one region's queue, from the first entry that is not acknowledged.
+///
+/// A batch ends between two appends, unless one append alone exceeds the limits of a batch.
 ///
 /// Only one batch is in flight. If it is not acknowledged, the next batch starts with the same entries again, with a
 /// higher ``ReplayBatch/attempt``. The sequence ends when the queue is empty.
@@ -209,6 +254,7 @@ extension ReplayStore {
             try self.claimQueue(region)
         } read: { (claim) async throws(HoldfastError) in
             let head = try await self.readHead(region, entriesMax: max(1, entriesMax), bytesMax: bytesMax, now: now)
+                .endingBetweenAppends
             return ReplayBatch(region: region, head: head, epoch: self.epoch) { (batch) async throws(HoldfastError) in
                 try self.checkClaim(region, claim)
                 let (region, through, sent) = (batch.region, batch.through, batch.sent)

@@ -97,6 +97,8 @@ extension ReplayStore {
         /// The fencing epoch at the time of the read, for entries that were received from the process that has the
         /// store open.
         package var epoch: UInt64 = 0
+        /// The number of entries that the limits have allowed, if ``entries`` was then cut at the end of an append.
+        package var allowedCount = 0
         /// Whether the next block is damaged, so that the writer must skip it before more can be read.
         var isDamaged = false
         /// Whether every block that the read needed was in memory; if not, `entries` is incomplete and the read must be
@@ -104,6 +106,13 @@ extension ReplayStore {
         var isLoaded = true
 
         package init(queue: UInt32, gone: UInt64) { (self.queue, self.gone) = (queue, gone) }
+
+        /// The same entries without a last append that is incomplete, unless that is the only one.
+        package var endingBetweenAppends: Self {
+            var head = self
+            head.entries = entries.wholeAppends ?? entries
+            return head
+        }
     }
 
     /// Reads the first entries of a queue, and skips damaged blocks at its head.

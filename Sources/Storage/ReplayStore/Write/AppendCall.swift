@@ -71,7 +71,8 @@ package final class AppendCall: Sendable {
         level: Int,
         waits: Bool = false,
         turn: AppendRound.Turn? = nil,
-        requeue: Requeue? = nil
+        requeue: Requeue? = nil,
+        marksAppends: Bool = true
     ) throws(HoldfastError) {
         switch given {
         case .new(let new):
@@ -86,6 +87,7 @@ package final class AppendCall: Sendable {
                 of: known,
                 rawBytes: rawBytes,
                 enqueuedAt: enqueuedAt,
+                marksAppends: marksAppends,
                 codec: codec,
                 level: level
             )

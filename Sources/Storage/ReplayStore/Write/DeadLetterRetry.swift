@@ -75,7 +75,14 @@ struct DeadLetterRetry: Sendable {
             Provenance(ofNew: row.entry.write, at: position, of: queue, enqueuedAt: row.entry.enqueuedAt)
         }
         let bytes = writes.reduce(0) { $0 + $1.rawBytes }
-        frames = PreparedFrame.frames(of: writes, rawBytes: bytes, enqueuedAt: now, codec: codec, level: level)
+        frames = PreparedFrame.frames(
+            of: writes,
+            rawBytes: bytes,
+            enqueuedAt: now,
+            marksAppends: false,
+            codec: codec,
+            level: level
+        )
         let runs = 1 + zip(positions, positions.dropFirst()).count { $0 + 1 != $1 }
         // Count only half of the dead letters as freed, because they can share their pages with others.
         need = SpaceNeed(

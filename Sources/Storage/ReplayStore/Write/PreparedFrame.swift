@@ -22,7 +22,7 @@ package struct PreparedFrame: Sendable {
 
     /// An upper bound on the bytes that a block of this frame takes as stored, including its key.
     var storedBytesMax: Int {
-        Self.blockOverhead(count) + bytes.count
+        Self.blockOverhead(count) + frame.continuations.size(count) + bytes.count
     }
 
     /// The bytes that a block of this frame takes as stored, including its key.
@@ -59,6 +59,7 @@ package struct PreparedFrame: Sendable {
     init(
         _ writes: ArraySlice<OutstandingWrite>,
         enqueuedAt times: [Timestamp],
+        continuations: Continuations = Continuations(),
         codec: FrameCodec,
         level: Int,
         isThorough: Bool = false
@@ -74,13 +75,25 @@ package struct PreparedFrame: Sendable {
         let isTrained = trained.map { $0.count + BlockHeader.dictionarySize < plain?.count ?? content.count } ?? false
         let frame = isTrained ? trained : plain
         dictionary = isTrained ? number : nil
-        self.frame = LogFrame(isCompressed: frame != nil, contentLength: content.count, bytes: frame ?? content)
+        self.frame = LogFrame(
+            isCompressed: frame != nil,
+            contentLength: content.count,
+            bytes: frame ?? content,
+            continuations: continuations,
+            count: writes.count
+        )
     }
 
     /// Encodes and compresses entries that each have their own enqueue time.
     package init(_ entries: [FrameContent.Entry], codec: FrameCodec, level: Int, isThorough: Bool = false) {
-        let times = entries.map(\.enqueuedAt)
-        self.init(entries.map(\.write)[...], enqueuedAt: times, codec: codec, level: level, isThorough: isThorough)
+        self.init(
+            entries.map(\.write)[...],
+            enqueuedAt: entries.map(\.enqueuedAt),
+            continuations: Continuations(entries.indices.lazy.map { entries[$0].continues }),
+            codec: codec,
+            level: level,
+            isThorough: isThorough
+        )
     }
 
     /// Wraps a frame of `entries` that was encoded elsewhere.
@@ -107,7 +120,7 @@ package struct PreparedFrame: Sendable {
         var digests = Chain(chain)
         digests.add(kept)
         chain = digests.digest
-        return BlockHeader(
+        var header = BlockHeader(
             isCompressed: frame.isCompressed,
             dictionary: dictionary,
             skipped: skipped,
@@ -121,6 +134,8 @@ package struct PreparedFrame: Sendable {
             contentLength: frame.contentLength,
             frameLength: bytes.count
         )
+        header.continuations = skipped.map(frame.continuations.skipping) ?? frame.continuations
+        return header
     }
 
     /// An upper bound on the bytes that a write with `rawBytes` takes in a frame before compression.
@@ -129,10 +144,12 @@ package struct PreparedFrame: Sendable {
     /// Splits the writes of one append into frames of at most 256 entries and 64 KiB, and encodes them.
     ///
     /// A write that is larger than that gets a frame of its own. `rawBytes` is the uncompressed size of all writes.
+    /// Without `marksAppends`, each write becomes an append of its own.
     static func frames(
         of writes: [OutstandingWrite],
         rawBytes: Int,
         enqueuedAt: Timestamp,
+        marksAppends: Bool,
         codec: FrameCodec,
         level: Int
     ) -> [PreparedFrame] {
@@ -152,12 +169,24 @@ package struct PreparedFrame: Sendable {
         }
         if start < writes.count { parts.append(start..<writes.count) }
         let frame = { @Sendable [parts] (index: Int) in
-            let times = Array(repeating: enqueuedAt, count: parts[index].count)
-            return PreparedFrame(writes[parts[index]], enqueuedAt: times, codec: codec, level: level)
+            let part = parts[index]
+            return PreparedFrame(
+                writes[part],
+                enqueuedAt: Array(repeating: enqueuedAt, count: part.count),
+                continuations: marksAppends ? continuations(of: part, in: writes.span) : Continuations(),
+                codec: codec,
+                level: level
+            )
         }
         // Without compression, waking other threads costs as much time as it saves.
         let isLong = level > 0 && rawBytes >= parallelBytesMin
         return isLong ? Parallel.map(parts.count, frame) : parts.indices.map(frame)
+    }
+
+    private static func continuations(of part: Range<Int>, in writes: Span<OutstandingWrite>) -> Continuations {
+        var continuations = Continuations(first: part.upperBound == writes.count ? part.count - 1 : part.count)
+        for index in part where writes[index].endsAppend { continuations[index - part.lowerBound] = false }
+        return continuations
     }
 
     /// The minimum raw size of a call whose frames are compressed in parallel.
@@ -172,16 +201,28 @@ package struct LogFrame: Sendable, Hashable {
     /// The size of the uncompressed content in bytes.
     package var contentLength: Int
     package var bytes: [UInt8]
+    let continuations: Continuations
+    /// The number of entries that ``continuations`` describes; 0 if that is empty.
+    private let count: Int
 
     /// Encodes `writes` as frames, each with at most 256 entries and 64 KiB, or with one larger entry.
     ///
-    /// No dictionary is used, since other replicas may not have it.
-    package static func build(_ writes: [OutstandingWrite], enqueuedAt: Timestamp, level: Int) -> [LogFrame] {
+    /// No dictionary is used, since other replicas may not have it. `marksAppends` is false for a log whose command
+    /// version has no boundaries of appends.
+    package static func build(
+        _ writes: [OutstandingWrite],
+        enqueuedAt: Timestamp,
+        marksAppends: Bool = true,
+        level: Int
+    )
+        -> [LogFrame]
+    {
         let bytes = writes.reduce(0) { $0 + $1.rawBytes }
         return PreparedFrame.frames(
             of: writes,
             rawBytes: bytes,
             enqueuedAt: enqueuedAt,
+            marksAppends: marksAppends,
             codec: FrameCodec(),
             level: level
         ).map(\.frame)
@@ -192,16 +233,23 @@ package struct LogFrame: Sendable, Hashable {
         guard contentLength <= FrameContent.bytesMax else {
             throw FormatError("a frame of \(contentLength) bytes is longer than allowed")
         }
-        guard isCompressed else {
-            guard bytes.count == contentLength else { throw FormatError("a frame does not have its declared length") }
-            return try FrameEntries(reading: bytes)
+        guard isCompressed || bytes.count == contentLength else {
+            throw FormatError("a frame does not have its declared length")
         }
-        return try FrameEntries(reading: codec.content(of: bytes.span, count: contentLength))
+        let entries = try FrameEntries(
+            reading: isCompressed ? codec.content(of: bytes.span, count: contentLength) : bytes
+        )
+        guard count == 0 || count == entries.count else { throw FormatError("a frame's boundaries do not fit it") }
+        return entries
     }
 
     /// Serialises the frame at the end of `bytes`, the encoding of a replicated log command.
     package func append(to bytes: inout [UInt8]) {
-        bytes.append(isCompressed ? 1 : 0)
+        bytes.append((isCompressed ? 1 : 0) | continuations.form(count).rawValue << 1)
+        if count > 0 {
+            bytes.append(varint: UInt64(count))
+            bytes += continuations.encoded(count)
+        }
         bytes.append(varint: UInt64(contentLength))
         bytes.append(varint: UInt64(self.bytes.count))
         bytes.append(contentsOf: self.bytes)
@@ -209,13 +257,25 @@ package struct LogFrame: Sendable, Hashable {
 
     /// Reads what ``append(to:)`` wrote.
     package init(_ reader: inout ByteReader) throws(FormatError) {
-        isCompressed = try reader.flag("compressed")
+        let flags = try reader.byte("frame flags")
+        guard flags < 8 else { throw FormatError("frame flags \(flags) are unknown") }
+        isCompressed = flags & 1 != 0
+        count = flags > 1 ? try reader.length("entries", limit: FrameContent.entriesMax) : 0
+        guard count > 0 || flags <= 1 else { throw FormatError("a frame has no entries") }
+        continuations = try Continuations(form: flags >> 1, count: count, &reader)
         contentLength = try reader.length("content length", limit: FrameContent.bytesMax)
         let length = try reader.length("frame length", limit: reader.remaining)
         bytes = try reader.array(length, "frame")
     }
 
-    init(isCompressed: Bool, contentLength: Int, bytes: [UInt8]) {
+    init(
+        isCompressed: Bool,
+        contentLength: Int,
+        bytes: [UInt8],
+        continuations: Continuations = Continuations(),
+        count: Int = 0
+    ) {
+        (self.continuations, self.count) = (continuations, continuations.isEmpty ? 0 : count)
         self.isCompressed = isCompressed
         self.contentLength = contentLength
         self.bytes = bytes

@@ -40,6 +40,8 @@ package final class QueueState {
     var committedOrigin: (queues: [UInt32], nonce: UInt64?, origin: RegionID)?
 
     var requeues = RequeueTrim()
+    /// The row of the region's deliveries; nil until it is first needed.
+    var deliveries: DeliveryRecord?
 
     /// Whether this queue was removed; the region may have a new one.
     var isRemoved = false
@@ -145,6 +147,7 @@ final class DeduplicationState {
 struct SingleWriteBuffer {
     private(set) var writes: [OutstandingWrite] = []
     private(set) var enqueuedAt: [Timestamp] = []
+    var continuations = Continuations()
     /// An upper bound on the stored size in bytes of the block for these writes; 0 if the buffer is empty.
     private(set) var bytes = 0
 
@@ -174,6 +177,7 @@ struct SingleWriteBuffer {
     mutating func removeAll() {
         writes.removeAll(keepingCapacity: true)
         enqueuedAt.removeAll(keepingCapacity: true)
+        continuations = Continuations()
         bytes = 0
     }
 }

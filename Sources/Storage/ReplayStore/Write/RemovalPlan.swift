@@ -50,7 +50,7 @@ extension RowReader where Self: ~Copyable {
     {
         let store = storeID
         func piece(of run: [QueueEntry], after chainBefore: Hash128) -> RemovalPlan.Piece {
-            let entries = run.map { FrameContent.Entry(write: $0.write, enqueuedAt: $0.enqueuedAt) }
+            let entries = run.map(FrameContent.Entry.init)
             // Compress even a lone entry, because no later merge will.
             let frame = PreparedFrame(entries, codec: codec, level: level, isThorough: run.count == 1)
             var chain = chainBefore
@@ -79,7 +79,11 @@ extension RowReader where Self: ~Copyable {
                     run.append(entry)
                     continue
                 }
-                if !run.isEmpty { pieces.append(piece(of: run, after: chainBeforeRun)) }
+                if !run.isEmpty {
+                    // A removal splits an append. Otherwise the remainder could join the next append.
+                    run[run.count - 1].continues = false
+                    pieces.append(piece(of: run, after: chainBeforeRun))
+                }
                 run = []
                 chainBeforeRun = chain.digest
                 if isQueued { cut.remove(entry, chainAfter: chain.digest, keepsValue: parks) }

@@ -318,7 +318,10 @@ extension StoreTransaction {
                 skipped?[admission.duplicates[nextDuplicate] - start] = true
                 nextDuplicate += 1
             }
-            if skipped?.allSatisfy(\.self) != true { try store(frame, skipping: skipped, in: admission.queue) }
+            if skipped?.allSatisfy(\.self) != true {
+                let endsCall = admission.duplicates.count - nextDuplicate == call.writes.count - end
+                try store(frame, skipping: skipped, endsCall: endsCall, in: admission.queue)
+            }
             start = end
         }
     }

@@ -66,7 +66,8 @@ extension StoreTransaction {
             seen.ranges.insert(incarnation: first.incarnation, first: first.sequence, last: last)
             seen.ranges.trim(rangesMax: isSettled ? Self.settledRangesMax : StoreLimits.seenRangesMax)
             for write in numbered {
-                try bufferSingleWrite(write, enqueuedAt: time, in: queue)
+                let continues = hasDeliveryRules && write.sequence < last
+                try bufferSingleWrite(write, enqueuedAt: time, continues: continues, in: queue)
                 queue.tally.accept(1, bytes: write.rawBytes)
             }
         }

@@ -89,6 +89,9 @@ extension StoreTransaction {
         // that one from the middle of the queue, so reset the index if the new dead letter has a lower position.
         if position < queue.undelivered.letters.next { queue.undelivered.letters = IdentityIndex() }
         try put(row.encoded(), key: Key.number(position), in: .dead(queue.row.number))
+        // Nothing can have overtaken a queue's only dead letter yet.
+        guard queue.row.counters.dead == 0 else { return }
+        try changeDeliveries(of: queue) { $0.overtakenThrough = $0.overtakenThrough ?? 0 }
     }
 
     /// How many dead letters one transaction has retried or discarded, and whether any selected ones remain.

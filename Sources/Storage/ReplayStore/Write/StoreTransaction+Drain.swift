@@ -17,6 +17,7 @@ extension StoreTransaction {
     ) throws(HoldfastError) -> DrainReceipt {
         let queue = try queue(region)
         try flushSingleWrites(of: queue)
+        let before = queue.row
         var entries: [QueueEntry] = []
         var events: [FailoverEvent] = []
         var bytes = 0
@@ -41,7 +42,7 @@ extension StoreTransaction {
                 break
             }
         }
-        events += try recordDrained(UInt64(entries.count), from: queue, now: now)
+        events += try recordDrained(UInt64(entries.count), from: queue, before: before, now: now)
         return DrainReceipt(entries: entries, remaining: queue.row.entries, events: events)
     }
 
@@ -60,7 +61,7 @@ extension StoreTransaction {
             events = try advanceHead(of: queue, .to(position + 1), as: .undelivered(.drained), now: now)
         }
         let drained = queue.row.counters.drained &- before.counters.drained
-        events += try recordDrained(drained, from: queue, now: now)
+        events += try recordDrained(drained, from: queue, before: before, now: now)
         return AcknowledgeReceipt(
             region: region,
             acknowledged: drained,
@@ -73,9 +74,11 @@ extension StoreTransaction {
     private mutating func recordDrained(
         _ count: UInt64,
         from queue: QueueState,
+        before: RegionRow,
         now: Timestamp
     ) throws(HoldfastError) -> [FailoverEvent] {
         guard count > 0 else { return [] }
+        try recordDelivery(through: queue.row.headPosition - 1, from: queue, before: before, now: now)
         let events = try record(.replayed(entries: count), of: queue.region, now: now)
         if queue.row.entries == 0 { queue.row.acknowledgedSinceEmpty = 0 }
         markDirty(queue)

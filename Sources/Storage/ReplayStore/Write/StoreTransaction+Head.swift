@@ -2,7 +2,7 @@ private import HoldfastBytes
 private import HoldfastLMDB
 private import HoldfastPlatform
 package import RegionFailover
-import ReplayFormat
+package import ReplayFormat
 
 /// How far to move the head of a queue.
 enum HeadMove: Sendable {
@@ -30,6 +30,8 @@ package struct SentBatch: Sendable, Hashable {
     package var entries: UInt32
     /// The number of entries that had left the queue undelivered by the time when the batch was read.
     package var goneBefore: UInt64
+    /// Nil unless a replay has sent the batch.
+    package var report: DeliveryReport?
 
     package init(queue: UInt32, entries: UInt32, goneBefore: UInt64) {
         self.queue = queue
@@ -74,6 +76,9 @@ extension StoreTransaction {
             events += try advanceHead(of: queue, .to(position + 1), as: .acknowledged, now: now)
         }
         let acknowledged = queue.row.counters.acknowledged &- before.counters.acknowledged
+        if acknowledged > 0 || batch?.report != nil {
+            try recordDelivery(through: position, from: queue, before: before, batch?.report, now: now)
+        }
         if acknowledged > 0 {
             if reportsReplay { queue.row.acknowledgedSinceEmpty &+= acknowledged }
             markDirty(queue)
@@ -118,6 +123,14 @@ extension StoreTransaction {
         as departure: Departure,
         now: Timestamp
     ) throws(HoldfastError) -> [FailoverEvent] {
+        let events = try moveHead(of: queue, move, as: departure, now: now)
+        try eraseOutdatedFailure(of: queue)
+        return events
+    }
+
+    private mutating func moveHead(of queue: QueueState, _ move: HeadMove, as departure: Departure, now: Timestamp)
+        throws(HoldfastError) -> [FailoverEvent]
+    {
         if case .to(let position) = move, position == queue.row.nextPosition {
             try emptyQueue(queue, as: departure)
             return []

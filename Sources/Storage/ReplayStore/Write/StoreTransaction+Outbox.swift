@@ -74,7 +74,8 @@ extension StoreTransaction {
                 ifEpoch: call.ifEpoch,
                 enqueuedAt: call.enqueuedAt,
                 codec: core.codec,
-                level: core.options.compressionLevel
+                level: core.options.compressionLevel,
+                marksAppends: hasDeliveryRules
             )
         }
         let others = writes.indices.filter { !held.contains($0) }
@@ -95,13 +96,12 @@ extension StoreTransaction {
     {
         guard !positions.isEmpty else { return }
         let queue = try queue(region)
-        let cause = LeadCause(by: "the controller", reason: "a late write from this region's outbox, not delivered")
         let intent = Removal.Intent(
             .park,
             region,
             queue: queue.row.number,
             positions: ClosedRange(positions),
-            cause: cause
+            cause: DeadLetter.lateCause
         )
         for first in stride(from: positions.lowerBound, to: positions.upperBound, by: Int(RemovalStep.positionsMax)) {
             let end = min(first + RemovalStep.positionsMax, positions.upperBound)

@@ -117,6 +117,7 @@ extension StoreTransaction {
         }
         try delete(Key.region(region), in: .regions)
         try delete(Key.replaySettings(region), in: .controller)
+        try delete(Key.deliveries(region), in: .controller)
         try delete(DepartureLog.key(queue: row.number), in: .superblock)
         core.history.retained.departures[row.number] = nil
         try removeRequeues(of: row.number)

@@ -127,6 +127,7 @@ extension StoreTransaction {
         if cut.entries[0].position == queue.row.headPosition {
             queue.row.attempts = 0
             if let block = try headBlock(of: queue, now: now).0 { try updateOldestTime(of: queue, from: block) }
+            try eraseOutdatedFailure(of: queue)
         }
         return count
     }

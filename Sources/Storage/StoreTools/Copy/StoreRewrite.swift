@@ -267,7 +267,7 @@ private struct QueueRewrite {
                 if entry.position < row.headPosition {
                     before = chain.digest
                 } else {
-                    entries.append(FrameContent.Entry(write: entry.write, enqueuedAt: entry.enqueuedAt))
+                    entries.append(FrameContent.Entry(entry))
                 }
             }
         }

@@ -241,7 +241,7 @@ struct Recovery {
 
     private func writeController(_ snapshot: FailoverMachine.Snapshot, _ loader: StoreLoader) throws(HoldfastError) {
         var fields = rows.controller.filter { key, _ in
-            guard let region = Key.replaySettingsRegion(key) else { return key.first == UInt8(ascii: "m") }
+            guard let region = Key.queueRegion(key) else { return key.first == UInt8(ascii: "m") }
             return snapshot.configuration.regions.contains(region)
         }
         for (key, value) in MachineRows.rows(snapshot) { fields[key] = value }

@@ -199,7 +199,7 @@ struct CrashWorker {
     private mutating func retry(_ region: RegionID) async throws {
         let letters = try await letters(of: region)
         try record([.retrying(region, positions: letters.map(\.position))])
-        try await controller.retryDeadLetters(region)
+        try await controller.retryDeadLetters(region, force: true)
     }
 
     private mutating func discard(_ region: RegionID) async throws {

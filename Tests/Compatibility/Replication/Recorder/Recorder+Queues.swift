@@ -40,6 +40,29 @@ extension Recorder {
         try await emptyQueues()
     }
 
+    /// Records the boundaries of appends, and what a region has responded.
+    func recordDeliveries() async throws {
+        var writes = newWrites(300)
+        writes[290].endsAppend = true
+        try await run(.append(["eu"], LogFrame.build(writes, enqueuedAt: now, level: 1), ifEpoch: nil))
+        try await park(1, of: "eu", cause: .attempts)
+        let head = try await head(of: "eu")
+        try await run(
+            .recordFailure("eu", DeliveryRecord.Failure(position: head.position, at: now, text: "status 422"))
+        )
+        var (batch, settings) = (SentBatch(queue: head.queue, entries: 2, goneBefore: 0), ReplaySettings())
+        batch.report = DeliveryReport(confirmed: writes[2].identity, resyncs: 0, address: 7, heldBackAt: 0)
+        try await run(.acknowledge("eu", through: head.position + 1, batch: batch, ifEpoch: nil))
+        for resyncs in 0...9 as ClosedRange<UInt32> { try await run(.recordMissingWrite("eu", resyncs: resyncs)) }
+        try await run(.clearResync("eu"))
+        for receipts in ReplaySettings.Receipts.allCases.reversed() {
+            settings.receipts = receipts
+            try await run(.setReplaySettings("eu", settings))
+        }
+        try await run(.dropDead("eu", .all, below: .max))
+        try await emptyQueues()
+    }
+
     /// Records the refusals of appends, whose outcomes contain the name of the limit.
     func recordLimits() async throws {
         try await append(newWrites(3), to: "eu")

@@ -125,7 +125,9 @@ import Foundation
         }
     }
 
-    func frames(_ writes: [OutstandingWrite]) -> [LogFrame] { LogFrame.build(writes, enqueuedAt: now, level: 1) }
+    func frames(_ writes: [OutstandingWrite]) -> [LogFrame] {
+        LogFrame.build(writes, enqueuedAt: now, marksAppends: false, level: 1)
+    }
 
     func append(_ writes: [OutstandingWrite], to region: RegionID, refusedWith code: HoldfastError.Code? = nil)
         async throws

@@ -81,7 +81,7 @@ final class StoreAccess: StoreReading {
         // response, so that this client does not poll in a tight loop.
         let members: JSONFields = [
             "region": region, "from": position, "entries": entriesMax, "bytes": bytesMax, "interrupt": interrupts,
-            "waitMs": interrupts || isOwn || entriesMax == 0 || position != nil ? 0 : 100,
+            "waitMs": interrupts || isOwn || entriesMax == 0 || position != nil ? 0 : 100, "continues": true,
         ]
         return try ReplayStore.Head(try await respond(to: ControlMessage("batch", members)))
     }

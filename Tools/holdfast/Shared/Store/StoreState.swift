@@ -8,6 +8,8 @@ struct StoreState: Sendable {
     /// The write-ahead log; nil if the deployment has none.
     let wal: WALState?
     let comparison: ComparisonReport
+    /// Why the entry at the head of each queue was last not delivered.
+    let failures: [RegionID: DeliveryRecord.Failure]
 
     init(_ view: borrowing StoreView) throws(HoldfastError) {
         superblock = view.superblock
@@ -15,6 +17,12 @@ struct StoreState: Sendable {
         queues = try view.queueStatistics()
         wal = try view.wal()
         comparison = try superblock.comparisonReport()
+        var failures: [RegionID: DeliveryRecord.Failure] = [:]
+        for queue in queues where queue.entries > 0 {
+            let failure = try view.deliveries(to: queue.region).failure
+            if failure?.position == queue.headPosition { failures[queue.region] = failure }
+        }
+        self.failures = failures
     }
 
     /// The store's current time, computed from the time of its last commit and this machine's clock.
