@@ -81,6 +81,24 @@ class SQLiteTest(ProgramTest):
     def effects(self) -> list[int]:
         return self.column("SELECT value FROM effects ORDER BY number")
 
+    def test_a_response_has_a_receipt_and_names_a_confirmed_write_that_is_missing(self) -> None:
+        def results(body: bytes, confirmed: str) -> tuple[str | None, str | None]:
+            with httpx.Client(transport=httpx.WSGITransport(self.app)) as client:
+                response = client.post("http://127.0.0.1/", content=body, headers={"Holdfast-Confirmed": confirmed})
+            self.assertEqual(response.status_code, 200)
+            return response.headers.get("holdfast-applied"), response.headers.get("holdfast-missing")
+
+        self.assertEqual(results(batch([2, 3]), "us/1/1"), ("eu/3", "us/1/1"))
+        self.assertEqual(results(batch([3, 4]), "us/1/3"), ("eu/4", None))
+        self.assertEqual(results(b"", "us/1/5"), (None, "us/1/5"))
+        self.assertEqual(results(b"", "us/1/2"), (None, None))
+
+    def test_a_second_zstd_frame_is_never_dropped(self) -> None:
+        for declares_size, status in (True, 400), (False, 415):
+            compress = zstandard.ZstdCompressor(write_content_size=declares_size).compress
+            body = compress(batch([1])) + compress(batch([2]))
+            self.assertEqual(post(self.app, body, content_encoding="zstd"), status)
+
     def test_identities_in_any_order_are_applied_once_and_merge_into_one_row(self) -> None:
         numbers = random.Random(SEED).sample(3 * list(range(100)), 300)
         for start in range(0, 300, 20):

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from ._errors import Error, Full, OutcomeUnknown, Rejected, StaleEpoch
 from ._numbering import Numbering
 from ._transport import Transport
-from ._writes import Identity, Write, add_identity, encode_write
+from ._writes import Identity, Write, add_boundary, add_identity, encode_write
 
 # A request waits at most this long for the one in flight, so a slow link or a frozen replica gets parallel requests.
 TURN_SECONDS = 0.02
@@ -47,10 +47,12 @@ class _Call:
         self.receipts: list[Receipt] | None = None
         self.failure: Error | None = None
 
-    def body(self, origin: str) -> bytes:
+    def body(self, origin: str, *, is_shared: bool) -> bytes:
         objects = self.encoded.copy()
         for index, number in zip(self.unnumbered, self.numbers, strict=True):
             objects[index] = add_identity(objects[index], origin, number)
+        if is_shared:
+            objects = [add_boundary(each, continues=index < len(objects)) for index, each in enumerate(objects, 1)]
         return b",".join(objects)
 
     def identified_writes(self, origin: str) -> list[Write]:
@@ -165,7 +167,7 @@ class Appender:
         for call in new:
             call.numbers, rest = rest[: len(call.unnumbered)], rest[len(call.unnumbered) :]
         try:
-            yield b"[%b]" % b",".join([call.body(self._numbering.origin) for call in calls])
+            yield b"[%b]" % b",".join([call.body(self._numbering.origin, is_shared=len(calls) > 1) for call in calls])
         except (Rejected, Full) as error:
             if _is_conclusive(error, is_stale):
                 # In this order, an interrupt cannot leave a call with numbers that another one will get.

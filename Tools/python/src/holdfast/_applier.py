@@ -7,13 +7,14 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 from . import _tables
 from ._causes import is_caused_by_write
 from ._database import LOCK_SECONDS, Application, Database, RepeatBatch, Source, Value
 from ._errors import Error, Rejected, Unavailable
 from ._other_connections import OtherConnections
-from ._writes import Entry
+from ._writes import Entry, Identity
 
 logger = logging.getLogger("holdfast")
 
@@ -26,6 +27,12 @@ DJANGO_COLUMNS = re.compile(
     r"(django_(admin_log|content_type|flatpage|flatpage_sites|migrations|redirect|site)"
     r"|auth_(group|group_permissions|permission|user|user_groups|user_user_permissions))\.id"
 )
+
+
+class Commit(NamedTuple):
+    new: int
+    """The number of entries that were applied."""
+    lacks_confirmed: bool
 
 
 class Applier:
@@ -62,13 +69,16 @@ class Applier:
                 return False
             committed.wait(POLL_SECONDS)
 
-    def commit(self, entries: Sequence[Entry], epoch: int, stream: str = "") -> int:
-        """Applies the new entries in one transaction, and returns their number."""
+    def commit(
+        self, entries: Sequence[Entry], epoch: int, stream: str = "", confirmed: Identity | None = None
+    ) -> Commit:
+        """Applies the new entries in one transaction. `confirmed` is a write that the database should have."""
         # A rejection can make a dead letter, so this is empty while the receiver works on its own tables.
         suspects: list[Entry] = []
 
-        def work(database: Database, application: Application) -> int:
+        def work(database: Database, application: Application) -> Commit:
             _tables.lock(database, epoch)
+            lacks_confirmed = confirmed is not None and _tables.lacks(database, confirmed)
             claim = _tables.Claim(database, entries)
             if claim.new:
                 with self._other_connections.watching():
@@ -80,12 +90,12 @@ class Applier:
             if stream and entries:
                 _tables.advance_stream(database, stream, entries[-1].position)
             suspects[:] = claim.new
-            return len(claim.new)
+            return Commit(len(claim.new), lacks_confirmed)
 
-        def write() -> int:
+        def write() -> Commit:
             outside = sys.exception()
             try:
-                count = self._run(work, is_writing=True)
+                result = self._run(work, is_writing=True)
             except Exception as error:
                 if not suspects or isinstance(error, Error) or not is_caused_by_write(error, outside):
                     raise
@@ -93,7 +103,7 @@ class Applier:
                 raise Rejected(f"Rolled back {where}: {type(error).__name__}: {error}", "applyFailed") from error
             committed, self._committed = self._committed, threading.Event()
             committed.set()
-            return count
+            return result
 
         try:
             return self._with_source(write)

@@ -36,6 +36,15 @@ def lock(database: Database, epoch: int) -> None:
     database.query(statement, EPOCH, _signed(epoch))
 
 
+def lacks(database: Database, identity: Identity) -> bool:
+    """Whether a write was certainly not applied; one whose identity is forgotten may have been."""
+    applied = _Applied(_rows_near(database, identity.origin, {identity.incarnation: [identity.sequence]}))
+    try:
+        return applied.insert(identity)
+    except Rejected:
+        return False
+
+
 class Claim:
     """Finds the entries of a batch that were not applied before. `store` then records their identities."""
 

@@ -2,8 +2,11 @@
 
 import binascii
 import json
+import re
 from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple
+
+REGION = re.compile(r"[A-Za-z0-9._-]{1,63}")
 
 
 class Identity(NamedTuple):
@@ -88,6 +91,19 @@ def encode_write(write: Write) -> bytes:
 def add_identity(encoded: bytes, origin: str, sequence: int) -> bytes:
     """Completes an encoded write with an identity that the client has assigned."""
     return b'%b,"origin":"%b","incarnation":1,"sequence":%d}' % (encoded[:-1], origin.encode(), sequence)
+
+
+def add_boundary(encoded: bytes, *, continues: bool) -> bytes:
+    """Says in an encoded write whether the next one belongs to the same append."""
+    return b'%b,"continues":%b}' % (encoded[:-1], b"true" if continues else b"false")
+
+
+def parse_identity(text: str) -> Identity:
+    """Raises ValueError unless the text is ORIGIN/INCARNATION/SEQUENCE."""
+    parts = text.split("/")
+    if len(parts) != 3 or not REGION.fullmatch(parts[0]):
+        raise ValueError("An identity must have the form ORIGIN/INCARNATION/SEQUENCE")
+    return Identity(parts[0], unsigned(int(parts[1])), unsigned(int(parts[2])))
 
 
 def decode_entries(lines: bytes) -> list[Entry]:
