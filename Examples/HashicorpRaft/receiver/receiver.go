@@ -86,13 +86,15 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "send the batch uncompressed", http.StatusUnsupportedMediaType)
 		return
 	}
-	batch, err := readBatch(w, r)
+	batch, receipt, err := readBatch(w, r)
 	if err == nil {
 		err = h.Commit(batch)
 	}
 	if err != nil {
 		http.Error(w, err.Error(), statusCode(err))
+		return
 	}
+	w.Header().Set("Holdfast-Applied", receipt)
 }
 
 func statusCode(err error) int {
@@ -110,41 +112,43 @@ func statusCode(err error) int {
 	}
 }
 
-func readBatch(w http.ResponseWriter, r *http.Request) (Batch, error) {
+// readBatch also returns the receipt, which names the batch's last line.
+func readBatch(w http.ResponseWriter, r *http.Request) (batch Batch, receipt string, err error) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBatchBytes))
 	if err != nil {
-		return Batch{}, err
+		return Batch{}, "", err
 	}
-	batch := Batch{Sender: r.URL.Query().Get("sender")}
+	batch = Batch{Sender: r.URL.Query().Get("sender")}
 	if batch.Sender != "" {
 		if batch.Epoch, err = strconv.ParseUint(r.Header.Get("Holdfast-Epoch"), 10, 64); err != nil {
-			return Batch{}, fmt.Errorf("%w: the header Holdfast-Epoch must have the sender's epoch", ErrRejected)
+			return Batch{}, "", fmt.Errorf("%w: the header Holdfast-Epoch must have the sender's epoch", ErrRejected)
 		}
 	}
 	for decoder := json.NewDecoder(bytes.NewReader(body)); ; {
-		write, err := readWrite(decoder)
+		write, place, err := readWrite(decoder)
 		if err == io.EOF {
-			return batch, nil
+			return batch, receipt, nil
 		}
 		if err != nil {
-			return Batch{}, fmt.Errorf("%w: line %d: %v", ErrRejected, len(batch.Writes)+1, err)
+			return Batch{}, "", fmt.Errorf("%w: line %d: %v", ErrRejected, len(batch.Writes)+1, err)
 		}
-		batch.Writes = append(batch.Writes, write)
+		batch.Writes, receipt = append(batch.Writes, write), place
 	}
 }
 
-func readWrite(decoder *json.Decoder) (Write, error) {
+// readWrite also returns the write's place in the sender's queue, as REGION/POSITION.
+func readWrite(decoder *json.Decoder) (Write, string, error) {
 	var line struct {
 		Source
-		Sequence                            uint64
-		Kind, Key                           string
+		Sequence, Position                  uint64
+		Region, Kind, Key                   string
 		KeyBase64, ValueBase64, ClockBase64 []byte
 	}
 	if err := decoder.Decode(&line); err != nil {
-		return Write{}, err
+		return Write{}, "", err
 	}
 	if line.Origin == "" || (line.Kind != "put" && line.Kind != "delete") {
-		return Write{}, errors.New("a write needs an identity, and the kind put or delete")
+		return Write{}, "", errors.New("a write needs an identity, and the kind put or delete")
 	}
 	if line.KeyBase64 != nil {
 		line.Key = string(line.KeyBase64)
@@ -156,7 +160,7 @@ func readWrite(decoder *json.Decoder) (Write, error) {
 		Key:      line.Key,
 		Value:    line.ValueBase64,
 		Clock:    line.ClockBase64,
-	}, nil
+	}, line.Region + "/" + strconv.FormatUint(line.Position, 10), nil
 }
 
 // A Range has the sequence numbers from First to Last.

@@ -72,10 +72,10 @@ router.get("orders") { [database] _, _ in try await database.read { try Order.fe
 // The two routes between the regions. In production, let only your own regions reach them.
 router.post("writes") { [service, database] request, _ -> Response in
     let body = try await request.body.collect(upTo: 32 << 20).readableBytesView
-    let result = try await service.receive(headers: request.headers.map { ($0.name.rawName, $0.value) }, body: body) {
-        entries in
+    let headers = request.headers.map { ($0.name.rawName, $0.value) }
+    let result = try await service.receiveOnce(headers: headers, body: body) { batch in
         try await database.write { db in
-            try AppliedTable.apply(entries.map(\.write), query: { try String.fetchAll(db, sql: $0) }) { new in
+            try batch.apply(query: { try String.fetchAll(db, sql: $0) }) { new in
                 for write in new { try JSONDecoder().decode(Order.self, from: Data(write.value)).insert(db) }
             }
         }
