@@ -95,6 +95,14 @@ import Testing
         try await simulate("--scenario lead --members 3 --rounds \(setup == "local" ? 16 : 3) --setup \(setup)")
     }
 
+    @Test(
+        "a region never shows half of a transaction, and is marked if a restore has lost a write",
+        arguments: Rounds.allInCI(["local", "log", "plug"])
+    )
+    func delivery(setup: String) async throws {
+        try await simulate("--scenario delivery --members 3 --rounds \(setup == "local" ? 4 : 1) --setup \(setup)")
+    }
+
     @Test("a region that was cut off gets its writes later") func cutOff() async throws {
         try await simulate(on: "log --fault cutRegion --victim follower", rounds: 2)
     }

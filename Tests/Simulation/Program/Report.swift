@@ -11,7 +11,7 @@ enum RarePath: String, CaseIterable {
     case repeatedBatch, repeatedAppend, fullQueue, expiredWrites
     case namedPrimary, lateAcknowledgement
     case silentRegion, returnBeforeDeadline, noSuccessor
-    case addedRegion, markedRegion, retriedDeadLetters, noCompleteSuccessor, waitForBacklog
+    case addedRegion, markedRegion, retriedDeadLetters, noCompleteSuccessor, waitForBacklog, restoredRegion
     case refusedChange, comparedMap, resynchronisedMap, jumpOfSequences, twinDelivery
 }
 

@@ -8,7 +8,7 @@ import Foundation
         discussion: "The seed selects every setting that is not given."
     )
 
-    enum Kind: String, CaseIterable, ExpressibleByArgument { case faults, detection, successor, lead }
+    enum Kind: String, CaseIterable, ExpressibleByArgument { case faults, detection, successor, lead, delivery }
 
     @Option(help: "The seed, which reproduces the run exactly.") var seed: UInt64 = 0
     @Option(help: "What the regions use as their controller.") var setup: Setup?
@@ -22,7 +22,7 @@ import Foundation
     @Option(help: "The number of faults in each round.") var overlap: Int?
     @Option(help: "The number of rounds of faults.") var rounds: Int?
     @Option(
-        help: "What to test: faults under a workload, the failure detector, the choice of a successor, or who leads."
+        help: "What to test: faults under a workload, the failure detector, the successor, who leads, or deliveries."
     )
     var scenario: Kind?
     @Flag(help: "Runs the conformance suites on the simulated engines instead.") var conformance = false
@@ -70,11 +70,12 @@ import Foundation
     }
 
     private func runScenario() async throws {
-        let weighted = [.detection, .successor, .lead, .lead] + Array(repeating: Kind.faults, count: 12)
+        let weighted = [.detection, .successor, .lead, .lead, .delivery] + Array(repeating: Kind.faults, count: 12)
         switch scenario ?? (faults.isEmpty && workload == nil ? choose(weighted) : .faults) {
         case .faults: try await Scenario(Plan(self)).run()
         case .detection: try await DetectionScenario(Plan(self)).run()
         case .successor: try await SuccessorScenario(Plan(self)).run()
+        case .delivery: try await DeliveryScenario(Plan(self)).run()
         case .lead: try await LeadScenario(Plan(self)).run()
         }
     }
