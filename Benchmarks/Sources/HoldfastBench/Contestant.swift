@@ -3,7 +3,7 @@ import Foundation
 import Holdfast
 import HoldfastTesting
 import Logging
-import RaftApply
+@_spi(Benchmarks) import RaftApply
 import Synchronization
 
 /// The cost of a piece of work.
@@ -253,7 +253,7 @@ final class HoldfastContestant: Contestant {
         _ = await running.result
         let reader = try await FailoverStateMachine.open(at: directory + "/2", cluster: cluster, options: options)
         let cost = try await Cost.of(records.count) {
-            for entry in log.entries { _ = try await reader.apply([entry]) }
+            for entry in log.entries { try await reader.apply(entry: entry) }
         }
         guard try await reader.digest() == writer.digest() else {
             throw BenchError("\(name): two replicas that applied the same log have different states")

@@ -270,6 +270,9 @@ public final class FailoverStateMachine: Sendable {
         try await apply(entries, survivesFullDisk: false)
     }
 
+    /// Applies one entry without a replica, for the benchmarks, which are a package of their own.
+    @_spi(Benchmarks) public func apply(entry: LogEntry) async throws(HoldfastError) { _ = try await apply([entry]) }
+
     /// Applies entries in order, optionally treating a full disk as recoverable.
     ///
     /// With `survivesFullDisk`, a full disk throws without stopping the replica, and the caller can retry the entries
