@@ -56,7 +56,7 @@ ROWS = (
 Region = namedtuple("Region", "version flags queue next head entries raw_bytes stored_bytes oldest chain accepted acknowledged "
                     "drained dropped dead lost retried since_empty attempts paused_until entries_max bytes_max age_max "
                     "share overflow reason")
-Entry = namedtuple("Entry", "origin incarnation sequence enqueued_at is_delete timestamp clock key value")
+Entry = namedtuple("Entry", "origin incarnation sequence enqueued_at is_delete timestamp clock key value continues", defaults=[False])
 
 
 class Damage(Exception):
@@ -333,8 +333,8 @@ def read_block(key, value, uuid, queue, dictionaries, what):
     block.require(number is None or number in dictionaries, f"the dictionary {number} is not there")
     skipped = block.bitmap(count) if flags & 0x02 else [False] * count
     block.require(not all(skipped), "all of its entries are skipped")
-    if flags >> 3 == 1:
-        block.bitmap(skipped.count(False))  # The boundaries of the appends
+    kept, form = skipped.count(False), flags >> 3
+    continues = block.bitmap(kept) if form == 1 else [form >= 2] * (kept - 1) + [form == 3]
     content = block.bytes(frame_length)
     block.end()
     if flags & 0x01:
@@ -350,6 +350,7 @@ def read_block(key, value, uuid, queue, dictionaries, what):
 
     entries = read_content(content, count, what)
     entries = [entry for entry, skip in zip(entries, skipped) if not skip]
+    entries = [entry._replace(continues=flag) for entry, flag in zip(entries, continues)]
     block.require(raw_bytes == sum(len(entry.clock + entry.key + entry.value) for entry in entries), "rawBytes is wrong")
     block.require(first_enqueued_at == entries[0].enqueued_at, "firstEnqueuedAt is wrong")
     return first, chain_before, entries
@@ -443,7 +444,7 @@ def store_digest(store):
     return digest.hex()
 
 
-ESCAPES = {code: f"\\u{code:04x}" for code in [*range(0x20), *range(0x7F, 0xA0)]}
+ESCAPES = {code: f"\\u{code:04x}" for code in [*range(0x20), *range(0x7F, 0xA0), 0x2028, 0x2029]}
 ESCAPES.update({ord('"'): '\\"', ord("\\"): "\\\\", ord("\n"): "\\n", ord("\r"): "\\r", ord("\t"): "\\t"})
 
 
@@ -456,8 +457,8 @@ def json_line(region, position, entry):
     members = {"region": region, "position": position, "origin": entry.origin.decode(), "incarnation": entry.incarnation,
                "sequence": entry.sequence, "kind": "delete" if entry.is_delete else "put", **key,
                "valueBase64": b64encode(entry.value).decode(), "clockBase64": b64encode(entry.clock).decode() or None,
-               "timestampMs": entry.timestamp, "enqueuedAtMs": entry.enqueued_at}
-    return "{%s}\n" % ",".join(f'"{name}":"{value.translate(ESCAPES)}"' if isinstance(value, str) else f'"{name}":{value}'
+               "timestampMs": entry.timestamp, "enqueuedAtMs": entry.enqueued_at, "continues": entry.continues or None}
+    return "{%s}\n" % ",".join(f'"{name}":"{value.translate(ESCAPES)}"' if isinstance(value, str) else f'"{name}":{value}'.replace("True", "true")
                                for name, value in members.items() if value is not None)
 
 
