@@ -81,6 +81,12 @@ class InspectionTest(EditTest):
         (store / "LOCK").replace((crashed := self.crashed()) / "LOCK")
         self.assertEqual((self.shutdown(store), self.shutdown(crashed)), ((None, "ok"), (False, "warn")))
 
+    def test_drain_removes_nothing_for_a_table_unless_told_to(self) -> None:
+        store = self.store("store", writes([1]))
+        drain = ["drain", store, *EU, "--format", "table"]
+        self.assertEqual((tool(*drain).returncode, queued(store)), (64, [1]))
+        self.assertEqual((tool(*drain, "--yes").returncode, queued(store)), (0, []))
+
     def test_a_refused_command_does_not_look_like_a_crash(self) -> None:
         must("backup", store := self.store("store"), "--to", backup := self.directory / "backup")
         for command in [

@@ -20,7 +20,8 @@ struct Drain: AsyncParsableCommand {
             Entries are removed in steps of about 16 MiB. If the command stops early, it reports which entries have \
             been removed. If the reader closes the pipe, the current step stays queued, so use --limit instead of \
             piping into 'head'. A file is the safest output, because a program that reads from a pipe holds the only \
-            copy of the entries. Draining to a terminal or to /dev/null discards them, and therefore requires --yes.
+            copy of the entries. Draining to a terminal, to /dev/null or as a table discards data, and therefore \
+            requires --yes.
 
             SIGINT, SIGTERM and SIGHUP stop the command after the current step. If the output is blocked, a second \
             signal, at least 0.2 s later, stops it immediately, and the current step stays queued.
@@ -37,7 +38,7 @@ struct Drain: AsyncParsableCommand {
     var limit: UInt64?
     @Option(help: "How values are printed.")
     var values = ByteForm.base64
-    @Flag(help: "Remove the entries even if the output is a terminal or another device, which does not keep them.")
+    @Flag(help: "Remove the entries even if the output is a table or a terminal, which does not keep them.")
     var yes = false
     @Option(help: "With json and jsonl, errors are JSON on standard error. Default: jsonl.")
     var format: StreamFormat?
@@ -57,6 +58,13 @@ struct Drain: AsyncParsableCommand {
                 "The output is a terminal or another device, so the entries would be lost. Nothing was removed. "
                     + "Write them to a file, read them with 'holdfast records', or add --yes to discard them.",
                 next: Advice.typedCommand() + " > \(region).jsonl"
+            )
+        }
+        guard yes || format != .table else {
+            throw Failure(
+                .usage,
+                "A table lacks some fields of the entries, and cannot be appended again. Nothing was removed. Omit "
+                    + "--format, read the entries with 'holdfast records', or add --yes to discard them."
             )
         }
         let output = Output()
