@@ -87,6 +87,18 @@ class InspectionTest(EditTest):
         self.assertEqual((tool(*drain).returncode, queued(store)), (64, [1]))
         self.assertEqual((tool(*drain, "--yes").returncode, queued(store)), (0, []))
 
+    def test_a_binary_key_never_selects_the_writes_of_another(self) -> None:
+        node = self.local()
+        node.post("/configure", DEPLOYMENT)
+        keys = [{"keyBase64": "S/Zsbg=="}, {"key": "K\ufffdln"}, {"key": "K%F6ln"}]
+        node.post("/append?region=eu", [key | {"value": "v"} for key in keys])
+        self.assertEqual(node.get("/batches?region=eu&key=K%F6ln").json["position"], 1)
+        drop = ["drop", node.directory, *EU, "--yes"]
+        self.assertEqual(tool(*drop, "--key", os.fsdecode(b"K\xf6ln")).returncode, 64)
+        for selection, left in (("--key-base64", "S/Zsbg=="), [2, 3]), (("--key", "K\ufffdln"), [3]):
+            must(*drop, *selection)
+            self.assertEqual([entry["position"] for entry in must("records", node.directory)], left)
+
     def test_a_refused_command_does_not_look_like_a_crash(self) -> None:
         must("backup", store := self.store("store"), "--to", backup := self.directory / "backup")
         for command in [

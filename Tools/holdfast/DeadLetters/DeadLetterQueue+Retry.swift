@@ -109,7 +109,6 @@ extension DeadLetterQueue {
             case .queuedBehind(let findings, let key):
                 var filter = EntrySelection()
                 filter.key = key
-                let isText = String(validating: key, as: UTF8.self) != nil && !key.contains(0)
                 let place = "\(shellQuoted(argument.store)) --region \(region)"
                 return Failure(
                     .other,
@@ -119,7 +118,7 @@ extension DeadLetterQueue {
                         + "that are newer, or may be. \(GuardedRetry.Refusal.parkingAdvice) If a write replaces the "
                         + "whole value of its key, you can add --drop-replaced instead, or --force if the order does "
                         + "not matter.",
-                    next: isText ? "holdfast park \(place) \(filter.words) --yes" : "holdfast region resume \(place)",
+                    next: "holdfast park \(place) \(filter.words) --yes",
                     members(findings.positions)
                 )
             case .partOfKey(let letters):

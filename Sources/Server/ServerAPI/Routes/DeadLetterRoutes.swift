@@ -72,7 +72,7 @@ private struct DeadLetterRequest {
         guard (positions.isEmpty ? 0 : 1) + (query["key"] == nil ? 0 : 1) + (isAll ? 1 : 0) <= 1 else {
             throw BadRequest("Give only one of 'position', 'key' and 'all=true'.")
         }
-        selection = query["key"].map { .key(Array($0.utf8)) } ?? (positions.isEmpty ? .all : .positions(Set(positions)))
+        selection = try query.key().map { .key($0) } ?? (positions.isEmpty ? .all : .positions(Set(positions)))
         hasSelection = isAll || selection != .all
     }
 

@@ -56,7 +56,7 @@ extension NodeAPI {
         let query = request.query
         let (region, store) = (try query.region(), try await backend.store(try query.consistency()))
         let most = max(1, Int(clamping: try query.number("max") ?? 256))
-        let key = query["key"].map { Array($0.utf8) }
+        let key = try query.key()
         guard try query.number("from") != nil || key != nil else {
             return try await bulkReads.with {
                 // Like a replay, `readHead` records a damaged block at the head of the queue as lost, so that the

@@ -1,5 +1,6 @@
 import ArgumentParser
 import Holdfast
+import HoldfastBytes
 import HoldfastTextFormats
 
 /// The options that select entries or dead letters; an entry must match all that are given.
@@ -27,6 +28,8 @@ struct EntryFilter: ParsableArguments {
     var origin: RegionID?
     @Option(help: "Only writes with exactly this key.")
     var key: String?
+    @Option(name: .customLong("key-base64"), help: ArgumentHelp("Like --key, for a binary key.", valueName: "base64"))
+    var keyBase64: String?
     @Option(help: ArgumentHelp("Only keys that begin with this text.", valueName: "text"))
     var keyPrefix: String?
     @Option(help: "Only writes of this kind.")
@@ -36,12 +39,28 @@ struct EntryFilter: ParsableArguments {
 
     func validate() throws {
         if let from, let to, from > to { throw ValidationError("--from \(from) is greater than --to \(to).") }
+        if let keyBase64 {
+            guard key == nil else { throw ValidationError("Give either --key or --key-base64.") }
+            guard base64Bytes(keyBase64) != nil else { throw ValidationError("--key-base64 is not valid base64.") }
+        }
+        // Swift has replaced any invalid UTF-8 with U+FFFD, which would select the writes of another key.
+        if [key, keyPrefix].contains(where: { $0?.unicodeScalars.contains("\u{FFFD}") == true }), Self.hasBinaryArgument
+        {
+            throw ValidationError("The key is not valid UTF-8. Give the whole key with --key-base64.")
+        }
+    }
+
+    private static var hasBinaryArgument: Bool {
+        (1..<Int(CommandLine.argc)).contains { index in
+            unsafe CommandLine.unsafeArgv[index].flatMap { unsafe String(validatingCString: $0) } == nil
+        }
     }
 
     /// Resolves the options against the store's time, and prints how `--since` and `--until` were understood.
     func selection(at now: Timestamp) throws -> EntrySelection {
         var selection = EntrySelection(positions: Set(positions), from: from, to: to, origin: origin, kind: kind)
-        (selection.key, selection.prefix) = (key.map { Array($0.utf8) }, keyPrefix.map { Array($0.utf8) })
+        selection.key = key.map { Array($0.utf8) } ?? keyBase64.flatMap { base64Bytes($0) }
+        selection.prefix = keyPrefix.map { Array($0.utf8) }
         if let since {
             selection.since = since.before(now)
             since.explain("--since", as: since.before(now))
@@ -59,7 +78,7 @@ struct EntryFilter: ParsableArguments {
 
     /// Requires either `--all` or a filter, so that omitting the filter cannot select everything by accident.
     func checkGiven(all: Bool, _ what: String) throws {
-        let options: [Any?] = [positions.first, from, to, since, until, origin, key, keyPrefix, kind]
+        let options: [Any?] = [positions.first, from, to, since, until, origin, key, keyBase64, keyPrefix, kind]
         let isGiven = options.contains { $0 != nil }
         if all, isGiven { throw ValidationError("Give either --all or filters such as --position and --key.") }
         guard all || isGiven else { throw ValidationError("Select \(what) with --position N, --key KEY or --all.") }
@@ -119,9 +138,12 @@ struct EntrySelection: Equatable {
     var words: String {
         guard !isAll else { return "--all" }
         func text(_ name: String, _ bytes: [UInt8]?) -> String? {
-            let text = bytes.map { String(decoding: $0, as: UTF8.self) }
+            guard let bytes else { return nil }
+            guard !bytes.contains(0), let text = String(validating: bytes, as: UTF8.self) else {
+                return "--key-base64 \(base64Text(bytes))"
+            }
             // The parser would mistake a separate value that begins with a dash for an option.
-            return text.map { "--\(name)\($0.hasPrefix("-") ? "=" : " ")\(shellQuoted($0))" }
+            return "--\(name)\(text.hasPrefix("-") ? "=" : " ")\(shellQuoted(text))"
         }
         let options: [String?] = [
             from.map { "--from \($0)" }, to.map { "--to \($0)" }, since.map { "--since \($0.milliseconds)" },
