@@ -5,6 +5,7 @@ import json
 import os
 import pathlib
 import pty
+import random
 import re
 import shlex
 import shutil
@@ -98,6 +99,17 @@ class InspectionTest(EditTest):
         for selection, left in (("--key-base64", "S/Zsbg=="), [2, 3]), (("--key", "K\ufffdln"), [3]):
             must(*drop, *selection)
             self.assertEqual([entry["position"] for entry in must("records", node.directory)], left)
+
+    def test_check_and_doctor_find_a_damaged_value_in_a_closed_and_in_a_running_store(self) -> None:
+        values = [random.Random(seed).randbytes(1000) for seed in range(1000)]
+        lines = "".join(json.dumps({"key": "k", "valueHex": value.hex()}) + "\n" for value in values)
+        store = self.store("local", lines)
+        self.assertEqual([tool(name, store).returncode for name in ("check", "doctor")], [0, 0])
+        data = (store / "data.mdb").read_bytes()
+        (store / "data.mdb").write_bytes(data.replace(values[500][:32], bytes(32)))
+        self.assertEqual([tool(name, store).returncode for name in ("check", "doctor")], [65, 65])
+        self.local()
+        self.assertEqual([tool(name, store).returncode for name in ("check", "doctor")], [65, 65])
 
     def test_a_refused_command_does_not_look_like_a_crash(self) -> None:
         must("backup", store := self.store("store"), "--to", backup := self.directory / "backup")

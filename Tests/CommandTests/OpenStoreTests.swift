@@ -61,7 +61,7 @@ import Testing
         let store = try ToolStore()
         let service = try Service(opening: store.path)
         let ways = [
-            ("compact", ["--in-place", "--yes"], "Stop that process"), ("check", ["--level", "full"], "--level quick"),
+            ("compact", ["--in-place", "--yes"], "Stop that process"), ("check", ["--level", "deep"], "--level full"),
             ("digest", [], "holdfast queues"), ("dump", ["--consistent"], "without --consistent"),
             ("upgrade", [], "holdfast info"),
         ]

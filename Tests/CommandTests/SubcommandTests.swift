@@ -62,7 +62,7 @@ import Testing
         #expect(try store.run("queues").status == 0)
         #expect(try store.run("records", "--format", "jsonl").lines.count == 1)
         #expect(try store.run("check").status == 0)
-        #expect(try store.run("check", "--level", "full", "--wait", "0s").status == 75)
+        #expect(try store.run("check", "--level", "deep", "--wait", "0s").status == 75)
         #expect(try holder.close())
     }
 

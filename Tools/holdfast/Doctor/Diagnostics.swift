@@ -244,6 +244,7 @@ struct Diagnostics {
             if !place.isRemote, superblock.backedUp == nil, PlugSnapshot.opened == nil { checkCopyOnWrite() }
             if !place.isRemote { checkClock(state) }
             if !place.isRemote { try checkLimits(state, reader) }
+            if !place.isRemote, !superblock.isIncomplete { checkData(reader) }
             examineRegions(state, reader)
         } catch {
             let failure = Failure(error)

@@ -7,10 +7,11 @@ struct Doctor: ParsableCommand {
         commandName: "doctor",
         abstract: "Diagnose a store, its disk and its settings, and suggest fixes.",
         discussion: """
-            This changes nothing, takes no lock, and works while another process has the store open. The exit code is \
-            0 unless a check fails. Given the URL of a node, it checks the data and the regions, and reports every \
-            problem of the node's status. Given the directory of a replica or a plug, it fails if that member has \
-            stopped or has ignored a restore, and warns if it has no quorum, or if an upgrade is incomplete.
+            This changes nothing, takes no lock, and works while another process has the store open. It verifies all \
+            data, like 'holdfast check --level full'. The exit code is 0 unless a check fails. Given the URL of a \
+            node, it checks the regions, and reports every problem of the node's status. Given the directory of a \
+            replica or a plug, it fails if that member has stopped or has ignored a restore, and warns if it has no \
+            quorum, or if an upgrade is incomplete.
 
             Entries dropped by a limit and dead letters discarded with 'dlq drop' both count as dropped; 'holdfast \
             lost' lists them with the reason.

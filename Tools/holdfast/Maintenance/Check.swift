@@ -10,39 +10,41 @@ struct Check: ParsableCommand {
         commandName: "check",
         abstract: "Verify a store: find damaged data and inconsistent counters.",
         discussion: """
-            --level quick reads the metadata rows and both ends of each queue, and works while another process has the \
-            store open. --level full verifies every checksum, position, counter, record of lost entries and hash \
-            chain. --level deep also reads every page of the data file. Both full and deep require that no process has \
-            the store open. For a snapshot file of a RaftPlug, every level also verifies the file's size and checksum.
+            --level quick reads only the metadata rows and both ends of each queue. --level full verifies every \
+            checksum, position, counter, record of lost entries and hash chain, in a snapshot if the store is in use. \
+            --level deep also reads every page of the data file, and requires that no process has the store open. For \
+            a snapshot file of a RaftPlug, every level also verifies the file's size and checksum.
 
             Nothing is repaired or changed. Findings are printed on standard output, and the exit code is 65 if any of \
             them is an error.
 
             Example:
-              holdfast check ./store --level deep
+              holdfast check ./store
             """
     )
 
     @OptionGroup var argument: StoreArgument
-    @Option(help: "How much to check: quick, full or deep.")
-    var level = StoreCheck.Level.quick
+    @Option(help: "How much to check: quick, full or deep. Default: deep, or full if the store is in use.")
+    var level: StoreCheck.Level?
     @OptionGroup var format: FormatOption
 
     func run() throws {
-        if level == .quick { argument.path.waitForReplica() }
+        let isInUse = (try? StoreLocation(argument.store).owner()) != nil
+        let level = level ?? (isInUse ? .full : .deep)
+        let needsLock = level == .deep || level == .full && !isInUse
+        if !needsLock { argument.path.waitForReplica() }
         let lock =
-            level == .quick
-            ? nil : try ClosedStore.lock(argument.store, alternative: ", or check it with --level quick.")
+            needsLock ? try ClosedStore.lock(argument.store, alternative: ", or check it with --level full.") : nil
         defer { withExtendedLifetime(lock) {} }
         let snapshot = try PlugSnapshot.open(argument.store)
-        var report = try snapshot?.check(level) ?? StoreCheck.run(argument.store, level: level)
+        var report = try snapshot?.check(level) ?? StoreCheck.run(argument.store, level: level, isInUse: isInUse)
         for index in report.findings.indices {
             report.findings[index].message = Advice.insertingPath(argument.store, report.findings[index].message)
             report.findings[index].action = Advice.insertingPath(argument.store, report.findings[index].action)
         }
         let format = format.forObject
         switch format {
-        case .table: try printTable(report)
+        case .table: try printTable(report, level)
         case .csv: try format.print(rows: report.findings.map(\.fields))
         case .json, .jsonl: try format.print(report.json(level))
         }
@@ -71,7 +73,7 @@ struct Check: ParsableCommand {
         return shown.sorted { $0.0 < $1.0 }.map(\.1)
     }
 
-    private func printTable(_ report: StoreCheck.Report) throws {
+    private func printTable(_ report: StoreCheck.Report, _ level: StoreCheck.Level) throws {
         if !report.findings.isEmpty { try Format.table.print(rows: Self.firstOfEach(report.findings).map(\.fields)) }
         let style = Style()
         let verdict = report.isClean ? style.green("clean") : style.red("damaged")

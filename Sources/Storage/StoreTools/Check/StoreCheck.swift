@@ -56,14 +56,16 @@ package enum StoreCheck {
 
     /// Checks the store at `path`, as of its last commit.
     ///
-    /// At ``Level/quick``, another process may write to the store. The other levels need a closed store.
+    /// At ``Level/quick``, another process may write to the store. So it may at ``Level/full`` with `isInUse`, which pins
+    /// one commit.
     ///
     /// - Throws: ``HoldfastError`` if nothing can be checked: no store, no permission, or a newer format. Damage is a
     ///   finding, not an error.
-    package static func run(_ path: String, level: Level) throws(HoldfastError) -> Report {
+    package static func run(_ path: String, level: Level, isInUse: Bool = false) throws(HoldfastError) -> Report {
         do throws(HoldfastError) {
-            var report = try run(try StoreReader.open(path), level)
-            if level != .quick { try addOpeningErrors(path, to: &report) }
+            let pins = isInUse && level == .full
+            var report = try run(try StoreReader.open(path, by: pins ? .transaction : .pages), level)
+            if level != .quick, !pins { try addOpeningErrors(path, to: &report) }
             return report
         } catch {
             guard error.code == .damaged else { throw error }
