@@ -111,6 +111,14 @@ class InspectionTest(EditTest):
         self.local()
         self.assertEqual([tool(name, store).returncode for name in ("check", "doctor")], [65, 65])
 
+    def test_the_files_of_a_killed_replica_do_not_count_as_complete(self) -> None:
+        node = self.replica()
+        until(lambda: node.ask("POST", "/configure", DEPLOYMENT).status == 200)
+        self.assertEqual(tool("dump", node.socket_directory).returncode, 0)
+        node.stop()
+        self.assertEqual(tool("dump", node.socket_directory).returncode, 75)
+        self.assertIn("not closed cleanly", tool("lost", node.socket_directory).stderr)
+
     def test_a_refused_command_does_not_look_like_a_crash(self) -> None:
         must("backup", store := self.store("store"), "--to", backup := self.directory / "backup")
         for command in [

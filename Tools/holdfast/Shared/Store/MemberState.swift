@@ -32,7 +32,7 @@ enum MemberState {
             // A replica whose disk has failed leaves no record.
             self = .stopped("\(cause)")
         } else {
-            self = staleness.map(Self.unconfirmed) ?? .notRunning
+            self = isRunning ? staleness.map(Self.unconfirmed) ?? .notRunning : .notRunning
         }
     }
 

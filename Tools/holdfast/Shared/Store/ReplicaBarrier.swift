@@ -6,7 +6,7 @@ import HoldfastTextFormats
 // the tool reads a replica's files, it therefore asks the replica to apply every acknowledged command and to flush the
 // result to disk.
 
-/// Why the files of a running replica may lack acknowledged writes.
+/// Why the files of a replica may lack acknowledged writes.
 struct Staleness {
     var reason: String
     /// Whether a retry can succeed; false if the replica has no control socket that this user can use.
@@ -23,7 +23,7 @@ struct Staleness {
             .inUse,
             code: "mayLackWrites",
             "\(result) was written and can be used, but may lack the newest writes. Repeat the command when the "
-                + "replica has reconnected to its log."
+                + "replica is running and can reach its log."
         )
     }
 }
@@ -54,7 +54,15 @@ extension StoreLocation {
     var isReplica: Bool { socket != store }
 
     func updateFiles(within milliseconds: Int64) -> Staleness? {
-        guard isReplica, (try? DirectoryLock.exclusiveHolder(of: store)) != nil else { return nil }
+        guard isReplica else { return nil }
+        guard (try? DirectoryLock.exclusiveHolder(of: store)) != nil else {
+            guard LastShutdown(of: store) == .unclean else { return nil }
+            return Staleness(
+                reason: "the replica was not closed cleanly, so its newest writes may be only in the replicated log. "
+                    + "It gets them again when it starts.",
+                isTemporary: true
+            )
+        }
         do throws(HoldfastError) {
             guard let client = try connect(within: milliseconds) else {
                 return Staleness(
