@@ -27,7 +27,7 @@ import Testing
     @Test("a URL is sent as it was given, without the whitespace around it", .needsPython) func url() throws {
         let region = try LoopbackRegion(store.directory.appending("region"))
         try store.run("append", "--region", "eu", input: ToolStore.lines(1...1))
-        let target = "/writes?sig=ab%2Bcd%3D&tags[]=eu&status=/200"
+        let target = "/200?sig=ab%2Bcd%3D&tags[]=eu&path=/a"
         for ending in [" # the old one", "\u{200B}", "\tx"] {
             #expect(
                 try store.run("replay", "--region", "eu", "--once", "--post", region.address + "/200" + ending).status

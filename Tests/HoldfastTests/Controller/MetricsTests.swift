@@ -134,8 +134,8 @@ private let reported: TestMetrics = {
         await controller.close()
         let file = URL(fileURLWithPath: deployment.path + "/data.mdb")
         var bytes = try Data(contentsOf: file)
-        // Position 1, then the header of a block of 200 entries.
-        let mark = Data([0, 0, 0, 0, 0, 0, 0, 1, 1, 1, 0, 200])
+        // Position 1, then the header of a block with one append of 200 entries.
+        let mark = Data([0, 0, 0, 0, 0, 0, 0, 1, 1, 0x11, 0, 200])
         var start = bytes.startIndex
         while let place = bytes.range(of: mark, in: start..<bytes.endIndex) {
             bytes[place.upperBound + 30] ^= 1
