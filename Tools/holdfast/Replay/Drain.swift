@@ -52,19 +52,19 @@ struct Drain: AsyncParsableCommand {
     }
 
     func run() async throws {
+        guard yes || format != .table else {
+            throw Failure(
+                .usage,
+                "A table lacks some fields of the entries, and cannot be appended again. Nothing was removed. Omit "
+                    + "--format, read the entries with 'holdfast records', or add --yes to discard them."
+            )
+        }
         guard yes || !File.standardOutput.isCharacterDevice else {
             throw Failure(
                 .usage,
                 "The output is a terminal or another device, so the entries would be lost. Nothing was removed. "
                     + "Write them to a file, read them with 'holdfast records', or add --yes to discard them.",
                 next: Advice.typedCommand() + " > \(region).jsonl"
-            )
-        }
-        guard yes || format != .table else {
-            throw Failure(
-                .usage,
-                "A table lacks some fields of the entries, and cannot be appended again. Nothing was removed. Omit "
-                    + "--format, read the entries with 'holdfast records', or add --yes to discard them."
             )
         }
         let output = Output()
