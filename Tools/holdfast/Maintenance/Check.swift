@@ -24,20 +24,15 @@ struct Check: ParsableCommand {
     )
 
     @OptionGroup var argument: StoreArgument
-    @Option(help: "How much to check: quick, full or deep. Default: deep, or full if the store is in use.")
+    @Option(help: "How much to check: quick, full or deep. Default: full.")
     var level: StoreCheck.Level?
     @OptionGroup var format: FormatOption
 
     func run() throws {
-        let isInUse = (try? StoreLocation(argument.store).owner()) != nil
-        let level = level ?? (isInUse ? .full : .deep)
-        let needsLock = level == .deep || level == .full && !isInUse
-        if !needsLock { argument.path.waitForReplica() }
-        let lock =
-            needsLock ? try ClosedStore.lock(argument.store, alternative: ", or check it with --level full.") : nil
-        defer { withExtendedLifetime(lock) {} }
+        argument.path.waitForReplica()
         let snapshot = try PlugSnapshot.open(argument.store)
-        var report = try snapshot?.check(level) ?? StoreCheck.run(argument.store, level: level, isInUse: isInUse)
+        var level = level ?? .full
+        var report = try snapshot?.check(level) ?? checkStore(&level)
         for index in report.findings.indices {
             report.findings[index].message = Advice.insertingPath(argument.store, report.findings[index].message)
             report.findings[index].action = Advice.insertingPath(argument.store, report.findings[index].action)
@@ -52,6 +47,29 @@ struct Check: ParsableCommand {
         guard let snapshot else { throw ExitStatus.damaged.exitCode }
         // A table would wrap this long command, so it is not part of the findings.
         throw Failure(.damaged, "The snapshot is damaged. Its readable data can be salvaged.", next: snapshot.salvage)
+    }
+
+    /// Checks a store's directory, and lowers the default `level` if this user cannot read a snapshot.
+    private func checkStore(_ level: inout StoreCheck.Level) throws -> StoreCheck.Report {
+        let store = argument.store
+        var isInUse: Bool { (try? StoreLocation(store).owner()) != nil }
+        // Only this level takes the lock, which would keep a service from starting.
+        let lock = level == .deep ? try ClosedStore.lock(store, alternative: ", or check it with --level full.") : nil
+        defer { withExtendedLifetime(lock) {} }
+        if level != .full { return try StoreCheck.run(store, level: level) }
+        if !isInUse {
+            let result = Result { () throws(HoldfastError) in try StoreCheck.run(store, level: .full) }
+            // A service that has started meanwhile may have reused the pages that were read.
+            guard isInUse else { return try result.get() }
+        }
+        do throws(HoldfastError) {
+            return try StoreCheck.run(store, level: .full, isInUse: true)
+        } catch {
+            guard self.level == nil, error.code == .inUse else { throw error }
+            HoldfastTool.warn("The entries were not verified. \(error.message)")
+            level = .quick
+            return try StoreCheck.run(store, level: .quick)
+        }
     }
 
     /// The maximum number of findings of one kind in a table, since a truncated file has one per missing page.
