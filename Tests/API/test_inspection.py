@@ -116,8 +116,10 @@ class InspectionTest(EditTest):
         until(lambda: node.ask("POST", "/configure", DEPLOYMENT).status == 200)
         self.assertEqual(tool("dump", node.socket_directory).returncode, 0)
         node.stop()
-        self.assertEqual(tool("dump", node.socket_directory).returncode, 75)
-        self.assertIn("not closed cleanly", tool("lost", node.socket_directory).stderr)
+        store = node.socket_directory
+        self.assertEqual([tool("dump", store, *flags).returncode for flags in ([], ["--consistent"])], [75, 75])
+        for command in ["lost"], ["check"], ["diff", store]:
+            self.assertIn("not closed cleanly", tool(*command, store).stderr)
 
     def test_a_refused_command_does_not_look_like_a_crash(self) -> None:
         must("backup", store := self.store("store"), "--to", backup := self.directory / "backup")

@@ -22,12 +22,12 @@ struct ClosedStore {
     /// Opens a snapshot: locks a closed store, or pins one commit of a store or replica that is in use.
     init(snapshotOf given: String) throws {
         let place = StoreLocation(given)
+        if let staleness = place.updateFiles(within: 5000) {
+            errorOutput("holdfast: '\(printable(given))' may lack writes: \(staleness.reason)")
+        }
         guard (try? place.owner()) != nil else {
             try self.init(place.store, alternative: ", or run the command again.")
             return
-        }
-        if let staleness = place.updateFiles(within: 5000) {
-            errorOutput("holdfast: '\(printable(given))' may lack writes: \(staleness.reason)")
         }
         self.init(try StoreReader.open(place.store, by: .transaction))
     }
