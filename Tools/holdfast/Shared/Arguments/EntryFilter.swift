@@ -1,6 +1,8 @@
 import ArgumentParser
+import Glibc
 import Holdfast
 import HoldfastBytes
+import HoldfastPlatform
 import HoldfastTextFormats
 
 /// The options that select entries or dead letters; an entry must match all that are given.
@@ -51,9 +53,8 @@ struct EntryFilter: ParsableArguments {
     }
 
     private static var hasBinaryArgument: Bool {
-        (1..<Int(CommandLine.argc)).contains { index in
-            unsafe CommandLine.unsafeArgv[index].flatMap { unsafe String(validatingCString: $0) } == nil
-        }
+        let bytes = try? File("/proc/self/cmdline", O_RDONLY).read(atMost: 4 << 20)
+        return bytes.flatMap { String(validating: $0, as: UTF8.self) } == nil
     }
 
     /// Resolves the options against the store's time, and prints how `--since` and `--until` were understood.
