@@ -29,11 +29,11 @@ import Testing
     func all(format: String) throws {
         let store = try store(300)
         #expect(try store.run("drain", "--region", "eu", "--limit", "0").status == 64)
-        let first = try store.run("drain", "--region", "eu", "--limit", "100", "--format", format)
+        let first = try store.run("drain", "--region", "eu", "--limit", "100", "--format", format, "--yes")
         #expect(first.status == 0 && first.errorOutput.isEmpty, "\(first.errorOutput)")
         #expect(first.lines.count == (format == "table" ? 101 : 100))
         #expect(try queued(store) == Array(101...300))
-        #expect(try store.run("drain", "--region", "eu", "--format", format).output.contains("k300"))
+        #expect(try store.run("drain", "--region", "eu", "--format", format, "--yes").output.contains("k300"))
         let statistics = try store.statistics("eu")
         #expect(statistics["drained"] as? Int == 300 && statistics["acknowledged"] as? Int == 0)
         #expect(try store.run("check", "--level", "full").status == 0)
