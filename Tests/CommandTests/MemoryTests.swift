@@ -21,12 +21,12 @@ import Testing
         }.0
     }
 
-    private func write(_ sequence: UInt64, _ bytes: Int) -> OutstandingWrite {
+    private func write(_ sequence: UInt64, _ bytes: Int, key: String = "k") -> OutstandingWrite {
         OutstandingWrite(
             origin: "us",
             incarnation: 0,
             sequence: sequence,
-            key: Array("k".utf8),
+            key: Array(key.utf8),
             value: [UInt8](repeating: UInt8(truncatingIfNeeded: sequence), count: bytes)
         )
     }
@@ -101,11 +101,12 @@ import Testing
         let made = try ToolStore()
         let store = try await open(made.path)
         for start in 0..<UInt64(mebibytes) {
-            let writes = (1...16).map { write(16 * start + $0, 64 << 10) }
+            // The dead letters of one key are retried in one transaction, so that they keep their order.
+            let writes = (1...16).map { write(16 * start + $0, 64 << 10, key: "k\(start)") }
             _ = try await store.append(.known(writes), to: [region], ifEpoch: nil, at: Timestamp(milliseconds: 0))
         }
         await store.close()
-        try #require(try made.run("park", "--region", "eu", "--key", "k", "--yes").status == 0)
+        try #require(try made.run("park", "--region", "eu", "--all", "--yes").status == 0)
         let paths = ["STORE": made.path, "NEW": made.directory.appending("new")]
         let arguments = command.split(separator: " ").map { paths[String($0)] ?? String($0) }
         let baseline = try peakKibibytes(["check", made.path, "--level", "full"])
