@@ -7,9 +7,9 @@ package import RegionFailover
 package enum AssignedOrigin: Sendable, CaseIterable {
     /// `UUID.N`: a local store assigns it to the writes of callers; `N` is the number of the oldest target queue.
     ///
-    /// A queue's number is never reused, and a restore or a load gives the store a new UUID. The sequence numbers begin
-    /// at a value that is derived from the time whenever the store is opened, which covers a copy of its files that is
-    /// put back. Two such copies must not run at the same time.
+    /// A queue's number is never reused. The second half of the UUID is combined with the inode and the birth time of
+    /// the store's directory, so copies in other directories have other origins. The sequence numbers begin at a value
+    /// that is derived from the time whenever the store is opened, which covers older files that are put back.
     case queue
     /// `UUID.HASH`: a replica assigns it to the writes that it proposes.
     ///

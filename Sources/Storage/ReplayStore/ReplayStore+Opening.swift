@@ -40,6 +40,7 @@ extension ReplayStore {
             FileSystem.disableCopyOnWrite(in: path)
             try truncateIfUninitialised(data)
         }
+        SpaceAllocator.unshareFiles(in: path)
         let environment = try directory.openEnvironment(mapSizeBytes: options.mapSizeBytes)
         let file = try system { () throws(SystemError) in try File(data, O_RDWR) }
         // LMDB has written two empty meta pages. Sync them before anything else is written, so that an interrupted
@@ -71,6 +72,7 @@ extension ReplayStore {
             guard core.superblock.backedUp == nil else { throw try StoreView.open(core.rows).backupRefusal() }
             try checkMode(core.superblock.mode, replicaOf: cluster)
         }
+        core.copyWatch.startWatching()
         return (core, directory)
     }
 

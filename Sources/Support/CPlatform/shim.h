@@ -46,6 +46,29 @@ static inline pid_t holdfast_peer(int socket) {
 // An address in the stack of the main thread, regardless of the calling thread.
 static inline unsigned long holdfast_initial_stack(void) { return getauxval(AT_RANDOM); }
 
+// The inode of a file, and its time of birth in nanoseconds, which is 0 if the file system does not record it. The
+// header of `struct statx`, <linux/stat.h>, conflicts with those of some C libraries.
+static inline int holdfast_birth(const char *path, unsigned long long *inode, unsigned long long *nanoseconds) {
+    struct {
+        unsigned long long head[4], inode, middle[5];
+        struct { long long seconds; unsigned fraction, reserved; } born;
+        char rest[160];
+    } status = {0};
+    if (syscall(SYS_statx, AT_FDCWD, path, 0, 0x900 /* STATX_INO | STATX_BTIME */, &status) != 0) return -1;
+    *inode = status.inode;
+    *nanoseconds = (unsigned long long)status.born.seconds * 1000000000 + status.born.fraction;
+    return 0;
+}
+
+// The number of bytes that a descriptor has ready for reading; -1 after an error.
+static inline int holdfast_readable_bytes(int descriptor) {
+    int count = 0;
+    return ioctl(descriptor, FIONREAD, &count) == 0 ? count : -1;
+}
+
+// FALLOC_FL_UNSHARE_RANGE | FALLOC_FL_KEEP_SIZE: gives a file its own copies of the blocks that it shares.
+enum { holdfast_unshare = 0x41 };
+
 // O_TMPFILE: creates an unnamed file in a directory.
 enum { holdfast_unnamed = 020000000 | O_DIRECTORY };
 

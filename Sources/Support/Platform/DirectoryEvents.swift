@@ -1,5 +1,6 @@
 // Unsafe: inotify writes structures of variable length, which are read at their offsets in an array.
 
+private import CHoldfastPlatform
 private import Glibc
 
 /// Uses inotify to report when any process opens or closes a directory or one of its files.
@@ -122,7 +123,10 @@ private struct Inotify: Sendable {
     private func readAll() -> (events: [CInt: [DirectoryEvents.Event]], isComplete: Bool) {
         var events: [CInt: [DirectoryEvents.Event]] = [:]
         var isComplete = true
-        while let bytes = try? file.read(atMost: 64 << 10), !bytes.isEmpty {
+        // Each small transaction gets here, and asking is much cheaper than allocating the buffer.
+        while holdfast_readable_bytes(file.descriptor) != 0, let bytes = try? file.read(atMost: 64 << 10),
+            !bytes.isEmpty
+        {
             var offset = 0
             while offset < bytes.count {
                 let event = unsafe bytes.withUnsafeBytes { buffer in

@@ -22,6 +22,12 @@ extension FileSystem {
     /// This includes files for which copy-on-write is disabled, because btrfs still copies them after a snapshot.
     package static func copiesOnWrite(at path: String) -> Bool { CopyOnWriteKind(at: path) != nil }
 
+    /// Whether the file system of `path` is XFS, which overwrites a file in place unless that shares its blocks.
+    package static func canUnshare(at path: String) -> Bool {
+        var status = statfs()
+        return unsafe statfs(path, &status) == 0 && status.f_type == 0x5846_5342
+    }
+
     /// Makes btrfs overwrite the future files and subdirectories of a directory in place, like `chattr +C`.
     ///
     /// LMDB writes to its lock file through a memory map. If such a write needs new space on a full disk, the process
@@ -44,5 +50,22 @@ extension FileSystem {
         else { return false }
         defer { withExtendedLifetime(file) {} }
         return holdfast_attributes(file.descriptor) & CInt(holdfast_no_copy_on_write) == 0
+    }
+}
+
+extension File {
+    /// Replaces the blocks that the file shares with others by copies of its own.
+    ///
+    /// It works in steps, because each call blocks the writes to the file.
+    package func unshare() throws(SystemError) {
+        let step: Int64 = 4 << 20
+        var start: Int64 = 0
+        while case let length = min(step, try size() - start), length > 0 {
+            guard fallocate(descriptor, CInt(holdfast_unshare), off_t(start), off_t(length)) == 0 else {
+                if errno == EINTR { continue }
+                throw SystemError(call: "fallocate", number: errno, path: path)
+            }
+            start += length
+        }
     }
 }

@@ -46,7 +46,7 @@ import Testing
     private func check(_ script: String, sizes: [Int] = [300_000, 20, 100_000, 5_000]) async throws {
         let limits = QueueLimits(entriesMax: 100, overflow: .dropOldest)
         let deployment = try await Deployment(limits: limits, options: .small)
-        // The store watches for copies once it has created its journal, which takes some transactions.
+        // A copy must list the journal, whose creation takes some transactions.
         for sequence in 1...Self.firstWrites {
             try await deployment.controller.append([Noise.write(sequence, 20)], to: region)
         }
@@ -122,6 +122,35 @@ import Testing
         let controller = try await RegionFailoverController.open(at: copy, options: .small)
         #expect(try await controller.drain(region, max: 10).entries.map(\.write.sequence) == [1])
         await controller.close()
+    }
+
+    @Test("a copy that begins before the first write of a session is protected") func early() async throws {
+        let limits = QueueLimits(entriesMax: 2, overflow: .dropOldest)
+        let deployment = try await Deployment(limits: limits, options: .small)
+        try await deployment.controller.append((1...2).map { Noise.write($0, 300_000) }, to: region)
+        let controller = try await deployment.reopened()
+        let data = try FileHandle(forReadingFrom: URL(fileURLWithPath: deployment.path + "/data.mdb"))
+        let metas = try #require(try data.read(upToCount: 8192))
+        for sequence in 3...8 as ClosedRange<UInt64> {
+            try await controller.append([Noise.write(sequence, 300_000)], to: region)
+        }
+        let copy = deployment.directory.appending("copy")
+        try FileSystem.makeDirectory(copy)
+        try (metas + (try data.readToEnd() ?? Data())).write(to: URL(fileURLWithPath: copy + "/data.mdb"))
+        await controller.close()
+        #expect(try StoreCheck.run(copy, level: .deep).isClean)
+    }
+
+    @Test("no record is written while a copy reads a file of the journal") func openJournal() async throws {
+        let deployment = try await Deployment()
+        try await deployment.controller.append([Noise.write(1, 20)], to: region)
+        let names = try FileSystem.names(in: deployment.path).filter { $0.hasPrefix("journal.") }
+        let files = try names.map { try File(deployment.path + "/" + $0, O_RDONLY) }
+        func contents() throws -> [[UInt8]] { try files.map { try $0.read(atMost: 2 << 20, at: 0) } }
+        let before = try contents()
+        try await deployment.controller.append([Noise.write(2, 20)], to: region)
+        #expect(try !files.isEmpty && contents() == before)
+        await deployment.controller.close()
     }
 
     @Test("journal records are never applied to a data file that lacks a transaction before them")

@@ -43,6 +43,7 @@ extension StoreCore {
         guard last == checkpointedRows.number || last == checkpointNumber else {
             throw PersistFailure(error: space.files.foreignWriterError, isOutcomeUnknown: true)
         }
+        if copyWatch.takeFinishedCopy() { space.unshareInBackground() }
         if !inDataFile {
             if isReplicated, memtable.size <= Self.replicaMemtableBytesMax { return commitToMemtable() }
             if try commitToJournal(onlyRemoves: onlyRemoves) { return }
@@ -64,6 +65,7 @@ extension StoreCore {
             guard !copyWatch.isCopying() else { return false }
             hasBypassedJournal = false
         }
+        guard journal.id == nil || !copyWatch.isCopyingJournal() else { return false }
         do throws(JournalError) {
             if try !writeJournalRecord(onlyRemoves: onlyRemoves, staysInFile: true) {
                 guard journal.isFileFull, !copyWatch.isCopying(),

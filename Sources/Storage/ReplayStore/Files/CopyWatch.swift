@@ -14,15 +14,17 @@ struct CopyWatch {
     private let directory: String
     private let environment: Environment
     private var events: DirectoryEvents?
-    /// The number of calls to `isCopying()` before the directory watch began; the fourth call starts the watch.
-    private var checkpoints = 0
     private var readers = FileReaders()
     /// The monotonic time, in nanoseconds, until which a copy still counts as running because it may open its next
     /// file.
     private var gapEnd: UInt64 = 0
-    /// The monotonic time, in nanoseconds, at which the pinned commit is released even if the copying program still has
-    /// the data file open.
-    private var deadline: UInt64 = 0
+    /// The monotonic time, in nanoseconds, at which another program last opened the data file; nil once the store has
+    /// given up protecting that copy.
+    private var openedAt: UInt64?
+    /// The monotonic time, in nanoseconds, by which that program has read all pages that existed then.
+    private var pinEnd: UInt64 = 0
+    /// Whether a copy has closed the data file since the last call of ``takeFinishedCopy()``.
+    private var hasFinishedCopy = false
     /// A read transaction that keeps LMDB from reusing the pages of a commit.
     private var pin: TransactionRows?
 
@@ -31,7 +33,7 @@ struct CopyWatch {
     }
 
     private static let second: UInt64 = 1_000_000_000
-    /// The assumed minimum speed of a copy, in bytes per second, from which the deadline is computed.
+    /// The assumed minimum speed of a copy, in bytes per second, from which the deadlines are computed.
     private static let speedMin: UInt64 = 20 << 20
 
     /// Starts watching the store's directory for files being opened and closed, unless it is watched already.
@@ -42,7 +44,7 @@ struct CopyWatch {
 
     /// Releases the pages that are pinned for a copy, when the disk is full; returns false if none were pinned.
     mutating func releasePinnedPages() -> Bool {
-        defer { (pin, deadline) = (nil, 0) }
+        defer { (pin, openedAt) = (nil, nil) }
         return pin != nil
     }
 
@@ -50,25 +52,33 @@ struct CopyWatch {
     ///
     /// Call it before each checkpoint, before the first journal record after a checkpoint, and before a journal file is
     /// overwritten.
-    ///
-    /// Removing a directory watch takes several milliseconds, so a store that is open only briefly should not create
-    /// one, and the watch starts only at the fourth call. The delay is tolerable because LMDB overwrites the pages of a
-    /// commit no earlier than the third commit after it.
     mutating func isCopying() -> Bool {
-        if events == nil {
-            checkpoints += 1
-            if checkpoints == 4 { startWatching() }
-        }
         readEvents(ignoringJournal: false)
         let now = System.monotonicNanoseconds
-        // A pinned commit keeps LMDB from reusing pages and makes the data file grow, so keep the pin only while
-        // another program has that file open.
-        guard readers.foreign > 0, now < deadline else {
+        // The copy reads to the end of the file, which grows meanwhile, and gets to the journal only after that.
+        guard readers.foreign > 0, let openedAt, now < openedAt + copyNanoseconds else {
             pin = nil
             return now < gapEnd
         }
-        if pin == nil { pin = try? TransactionRows(lmdb: environment.beginRead(), databases: [:]) }
+        // A pinned commit keeps LMDB from reusing pages, so the file would grow for as long as the copy is protected.
+        pin = now < pinEnd ? pin ?? (try? TransactionRows(lmdb: environment.beginRead(), databases: [:])) : nil
         return true
+    }
+
+    /// Returns whether a copy is reading a journal file; call it before each record.
+    ///
+    /// Such a copy could miss one record and get the next, which looks like damage.
+    mutating func isCopyingJournal() -> Bool {
+        readEvents(ignoringJournal: false)
+        return readers.isJournalOpen && System.monotonicNanoseconds < gapEnd
+    }
+
+    /// Returns whether another program has finished reading the data file since the last call.
+    mutating func takeFinishedCopy() -> Bool { exchange(&hasFinishedCopy, with: false) }
+
+    /// The time that the slowest copy needs for the data file at its present size.
+    private var copyNanoseconds: UInt64 {
+        (10 + UInt64((try? environment.usedBytes()) ?? 0) / Self.speedMin) * Self.second
     }
 
     /// Whether any program had the data file open at the last call of ``isCopying()``, including Holdfast's readers.
@@ -88,13 +98,15 @@ struct CopyWatch {
             readers = FileReaders()
             return
         }
-        let (now, openings) = (System.monotonicNanoseconds, readers.foreignOpenings)
+        guard !new.isEmpty else { return }
+        let (now, openings, before) = (System.monotonicNanoseconds, readers.foreignOpenings, readers.foreign)
         for event in new where !ignoringJournal || !FileReaders.isJournal(event.name) {
             if readers.recordEvent(event, isCopying: now < gapEnd) { gapEnd = now + Self.second }
         }
+        if readers.foreign == 0, before > 0 || readers.foreignOpenings > openings { hasFinishedCopy = true }
         guard readers.foreignOpenings > openings else { return }
-        let bytes = UInt64((try? environment.usedBytes()) ?? 0)
-        deadline = now + 10 * Self.second + bytes / Self.speedMin * Self.second
+        openedAt = now
+        pinEnd = now + copyNanoseconds
     }
 }
 
@@ -107,6 +119,8 @@ private struct FileReaders {
     /// How often other programs have opened the file in total.
     private(set) var foreignOpenings = 0
     private(set) var own = 0
+    /// Whether the last event of the journal's files was that another program opened one.
+    private(set) var isJournalOpen = false
     /// The last two events, the older one first.
     private var last: (DirectoryEvents.Event?, DirectoryEvents.Event?)
 
@@ -132,7 +146,10 @@ private struct FileReaders {
             foreign -= 1
             return true
         // A Holdfast reader opens the journal only while it has the data file open, so any other access is a copy.
-        default: return Self.isJournal(event.name) && own == 0 && (event.isOpening || isCopying)
+        case _ where Self.isJournal(event.name):
+            isJournalOpen = own == 0 && event.isOpening
+            return own == 0 && (event.isOpening || isCopying)
+        default: break
         }
         return false
     }

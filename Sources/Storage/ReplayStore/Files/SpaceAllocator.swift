@@ -1,3 +1,4 @@
+private import Dispatch
 private import Glibc
 internal import HoldfastLMDB
 internal import HoldfastPlatform
@@ -279,6 +280,30 @@ final class SpaceAllocator {
         if growReserve(to: wanted), used + Self.workingBytes > allocatedEnd {
             _ = preallocate(to: used + Self.workingBytes)
         }
+    }
+
+    // MARK: Shared blocks
+
+    /// Gives the files of a store that is not open yet their own blocks, as far as the disk has room.
+    ///
+    /// A copy on XFS shares the blocks of its source. Overwriting them then needs new space, which the reserve does not
+    /// allow for.
+    static func unshareFiles(in directory: String) {
+        guard FileSystem.canUnshare(at: directory) else { return }
+        // The lock file comes first, because LMDB gets SIGBUS if it cannot write to that.
+        for name in ["lock.mdb", DataFile.reserveName, DataFile.name] {
+            try? File(regular: directory + "/" + name, O_RDWR | O_NOFOLLOW).unshare()
+        }
+    }
+
+    /// Gives the data file its own blocks after another program has read it, without delaying the transactions.
+    func unshareInBackground() {
+        // A compaction may close the store's own descriptor meanwhile.
+        guard FileSystem.canUnshare(at: files.directory),
+            let descriptor = try? FileDescriptors.duplicate(file.descriptor)
+        else { return }
+        let own = File(adopting: descriptor, path: file.path)
+        DispatchQueue.global().async { try? own.unshare() }
     }
 
     // MARK: The disk
