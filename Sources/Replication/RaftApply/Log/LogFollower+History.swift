@@ -16,6 +16,8 @@ private struct HistoryFault {
         case loss
         /// A member's report says that the log has lost commands.
         case reportedLoss
+        /// Nothing shows whether the log has lost commands.
+        case unknown
     }
 
     let kind: Kind
@@ -58,6 +60,16 @@ extension LogFollower {
     /// Checks the history again if a member has reported that the log has lost commands.
     func checkReports(_ reports: [MemberReport]) async throws(HoldfastError) {
         if reports.contains(where: \.reportsLoss) { try await checkHistory() }
+    }
+
+    /// Checks the history if the log's report of this member is not its last one, before the next replaces that evidence.
+    func checkOwnReport() async throws(HoldfastError) {
+        guard let last = state.lastReport.withLock({ $0 }) else { return }
+        if try await ownReport().map(last.isAhead(of:)) ?? true { try await checkHistory() }
+    }
+
+    private func ownReport() async throws(HoldfastError) -> MemberReport? {
+        try await log.members().first { $0.member == options.name }
     }
 
     /// Turns a sign of a loss into an outage, after which the replica checks the history again.
@@ -107,20 +119,39 @@ extension LogFollower {
 
     /// Verifies that the log still has the same entry at this replica's applied index.
     ///
-    /// A missing or different entry means that the log was restored from an older state and has grown since. The check
-    /// is skipped if the entry has been trimmed.
+    /// A missing or different entry means that the log was restored from an older state and has grown since.
     private func findFaultAtAppliedIndex() async throws(HoldfastError) -> HistoryFault? {
         let last = stateMachine.holder.published.applied
         guard last.index > 0 else { return nil }
-        var entry: LogEntry?
+        var (entry, trimmed): (LogEntry?, UInt64?)
         try await mappingLogErrors {
             for try await delivery in log.entries(after: last.index - 1) {
-                guard case .entries(let entries) = delivery else { return }
-                entry = entries.first { $0.index >= last.index }
-                if entry != nil { return }
+                switch delivery {
+                case .entries(let entries): entry = entries.first { $0.index >= last.index }
+                case .compacted(let index): trimmed = index
+                }
+                if entry != nil || trimmed != nil { return }
             }
         }
+        if let trimmed { return try await findFaultInOwnReport(needsSnapshot: trimmed > last.index) }
         return entry.flatMap { Self.fault(of: $0, inPlaceOf: last) }
+    }
+
+    /// Compares the log's report of this member with its last one, because the last applied entry has been trimmed.
+    private func findFaultInOwnReport(needsSnapshot: Bool) async throws(HoldfastError) -> HistoryFault? {
+        // Read this first, because another report may be accepted while the request is in flight.
+        guard let last = state.lastReport.withLock({ $0 }) else { return nil }
+        guard let report = try await ownReport() else {
+            guard needsSnapshot, last.syncedIndex > 0 else { return nil }
+            return HistoryFault(
+                .unknown,
+                "The log has neither the entries nor the last report of this replica, so a snapshot could replace commands "
+                    + "that the log has lost. Nothing was changed. If the replica was removed, start it with an empty "
+                    + "directory. Otherwise keep the directory, and follow 'etcd has lost data' in the runbook."
+            )
+        }
+        guard last.isAhead(of: report) || report.reportsLoss else { return nil }
+        return .loss("This replica has reported index \(last.syncedIndex), but the log has lost that report")
     }
 
     /// Throws `logUnavailable` unless `entry` is the one that was applied last, so that the history is checked again.

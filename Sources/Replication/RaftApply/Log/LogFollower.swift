@@ -17,10 +17,16 @@ struct LogFollower: Sendable {
         let storeChanges = AsyncSemaphore(1)
         let trimming = Lock(RetryState())
         let discarding = Lock(RetryState())
+        let lastReport: Lock<LastReport?>
+        /// The index in the file of ``LastReport``; the lock is held while that is written.
+        let storedReportIndex: Lock<UInt64?>
 
-        init(_ log: any ReplicatedLog, transport: (any SnapshotTransport)?, applied: UInt64) {
+        init(_ log: any ReplicatedLog, transport: (any SnapshotTransport)?, _ stateMachine: FailoverStateMachine) {
             (self.log, self.transport) = (log, transport)
-            growth = Lock(LogGrowth(unmeasuredThrough: applied))
+            growth = Lock(LogGrowth(unmeasuredThrough: stateMachine.applied.index))
+            let stored = LastReport(in: stateMachine.directory)
+            lastReport = Lock(stored)
+            storedReportIndex = Lock(stored?.syncedIndex)
         }
     }
 

@@ -13,6 +13,7 @@ extension Replica {
     func exchangeReports(_ rounds: StoreRounds, isRestart: Bool) async -> HoldfastError? {
         var version: UInt64 = 0
         var firstReportAt: Int64?
+        var mayHaveMissedRestore = true
         while true {
             let overdue = options.maintenanceMilliseconds + options.maintenanceMilliseconds / 2
             await rounds.ended.wait(for: nil, after: version, atMost: overdue, by: clock.source.coarse)
@@ -24,8 +25,12 @@ extension Replica {
                     // The first call reads the reports, so this member never overwrites its own report of a loss.
                     try await follower.measureEarlierEntries()
                     try await follower.checkReports(condition.withLock { $0.table.members.map(\.report) })
+                    if mayHaveMissedRestore { try await follower.checkOwnReport() }
                 }
-                try await engine.report(makeReport(stored))
+                let report = makeReport(stored)
+                try await engine.report(report)
+                follower?.state.lastReport.withLock { $0 = LastReport(report) }
+                mayHaveMissedRestore = false
                 let now = clock.steadyMilliseconds
                 condition.withLock { $0.reportedAt = now }
                 firstReportAt = firstReportAt ?? now
@@ -36,6 +41,7 @@ extension Replica {
                 await follower?.discardHistoryIfDue()
             } catch {
                 guard error.isOutage else { return stateMachine.stop(error) }
+                mayHaveMissedRestore = true
             }
         }
     }

@@ -26,6 +26,8 @@ struct ReplicaDirectory: Sendable {
     fileprivate static let stoppedMarker = "REPLICA_STOPPED"
     /// The file that records that a running plug has ignored an older snapshot, until a rollback.
     fileprivate static let ignoredRestoreMarker = "RESTORE_IGNORED"
+    /// The file that exists from such a restore until the plug has marked the secondaries.
+    private static let pendingMarksMarker = "MARKS_PENDING"
     private static let storePrefix = "store-"
     /// The name prefix of a damaged or diverged store that the replica no longer uses, but keeps for diagnosis.
     private static let setAsidePrefix = "set-aside-"
@@ -84,16 +86,16 @@ struct ReplicaDirectory: Sendable {
     /// Removes a file if possible.
     func remove(_ name: String) { try? FileSystem.remove(path + "/" + name) }
 
-    /// Replaces a small file in the directory atomically and durably.
-    func write(_ text: String, to name: String) throws(HoldfastError) {
+    /// Replaces a small file in the directory atomically.
+    func write(_ text: String, to name: String, durably: Bool = true) throws(HoldfastError) {
         let next = path + "/" + name + ".new"
         try system { () throws(SystemError) in
             if FileSystem.exists(next) { try FileSystem.remove(next) }
             let file = try File(next, O_RDWR | O_CREAT | O_EXCL)
             try file.write(Array(text.utf8))
-            try file.sync()
+            if durably { try file.sync() }
             try FileSystem.rename(next, to: path + "/" + name)
-            try FileSystem.syncDirectory(path)
+            if durably { try FileSystem.syncDirectory(path) }
         }
     }
 
@@ -174,10 +176,17 @@ struct ReplicaDirectory: Sendable {
     /// Records the restore; the engine's restore must not fail for that, and the log has a warning too.
     func markIgnoredRestore(of index: UInt64, applied: UInt64) {
         let text = "A snapshot of index \(index) was ignored, because index \(applied) had been applied.\n"
-        try? write(text, to: Self.ignoredRestoreMarker)
+        for name in [Self.ignoredRestoreMarker, Self.pendingMarksMarker] { try? write(text, to: name) }
     }
 
-    func clearIgnoredRestore() { remove(Self.ignoredRestoreMarker) }
+    func clearIgnoredRestore() {
+        clearPendingMarks()
+        remove(Self.ignoredRestoreMarker)
+    }
+
+    var hasPendingMarks: Bool { FileSystem.exists(path + "/" + Self.pendingMarksMarker) }
+
+    func clearPendingMarks() { remove(Self.pendingMarksMarker) }
 
     // MARK: Recovering from a damaged or diverged state
 
