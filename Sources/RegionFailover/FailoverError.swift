@@ -31,7 +31,7 @@ public struct FailoverError: Error, Sendable, Hashable {
         public static var replayPending: Self { Self(.replayPending) }
         /// Writes for the region were dropped or damaged, so replay alone cannot bring it up to date.
         ///
-        /// Copy the data to the region by other means and clear the flag with `clearResync`, or use `force`.
+        /// Deliver the region's queue, copy the data to it, and clear the flag with `clearResync`; or use `force`.
         public static var needsResync: Self { Self(.needsResync) }
         /// The acting primary has changed since the caller read the epoch.
         ///
@@ -143,7 +143,7 @@ extension FailoverError {
         Self(
             code: .needsResync,
             message: "Region '\(region)' lacks writes that replay cannot deliver. With write-ahead replication, "
-                + "the replication status shows the repair. Otherwise copy the data to the region, and clear "
+                + "the replication status shows the repair. Otherwise deliver its queue, copy the data to it, and clear "
                 + "its resync mark\(advice)",
             region: region
         )

@@ -44,7 +44,7 @@ import Testing
         if let name = state.equalFixture {
             try Fixture(name: name).copy(to: directory.appending("equal"))
         } else {
-            try state.content.make(directory.appending("equal"))
+            try state.content.make(directory.appending("equal"), like: directory.appending("store"))
         }
         // The states take turns, so that even the smallest sample uses every subcommand.
         let turn = try #require(StoreSetup.all.firstIndex { $0.testDescription == state.testDescription })

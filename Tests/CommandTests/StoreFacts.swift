@@ -35,6 +35,8 @@ struct StoreFacts: Sendable {
         return facts
     }()
 
+    private static let derivedEpoch = "derived from the time"
+
     /// A new store.
     static let new = StoreFacts(texts: [
         "epoch": "1", "us role": "primary, healthy", "eu role": "secondary, healthy", "ap role": "secondary, healthy",
@@ -47,7 +49,7 @@ struct StoreFacts: Sendable {
     init(_ path: String) throws {
         texts = try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in
             let state = try StoreState(view)
-            var texts = ["epoch": "\(state.machine.epoch)"]
+            var texts = ["epoch": state.machine.epoch < 1 << 40 ? "\(state.machine.epoch)" : Self.derivedEpoch]
             for (status, queue) in state.regions {
                 let (region, limits) = (status.region, queue.limits)
                 texts["\(region) role"] = "\(status.role), \(status.state)"
@@ -59,9 +61,22 @@ struct StoreFacts: Sendable {
             return texts
         }
         for (region, queue) in try QueueContents.read(storeAt: path) {
-            for entry in queue.entries { texts["\(region) entry \(entry.position)"] = Self.text(entry.write) }
-            for letter in queue.deadLetters { texts["\(region) dead \(letter.position)"] = Self.text(letter.write) }
-            for range in queue.departures { texts["\(region) lost \(range.positions)"] = range.reason }
+            let gap = try Self.positionGap(of: region, in: path)
+            for entry in queue.entries { texts["\(region) entry \(entry.position - gap)"] = Self.text(entry.write) }
+            for letter in queue.deadLetters {
+                texts["\(region) dead \(letter.position - gap)"] = Self.text(letter.write)
+            }
+            for range in queue.departures {
+                let positions = range.positions.lowerBound - gap...range.positions.upperBound - gap
+                texts["\(region) lost \(positions)"] = range.reason
+            }
+        }
+    }
+
+    /// How far restores have shifted a queue's positions, which the facts leave out.
+    static func positionGap(of region: RegionID, in path: String) throws -> UInt64 {
+        try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in
+            (try view.regionRow(region)?.startPosition ?? 1) - 1
         }
     }
 
@@ -69,12 +84,10 @@ struct StoreFacts: Sendable {
         for position in positions { texts["\(region) entry \(position)"] = nil }
     }
 
-    /// Makes the facts those of a restored store, which may lack writes that only the acting primary has.
+    /// Makes the facts those of a restored store, in which every region may lack writes.
     mutating func loseLaterWrites() {
-        for region in ["us", "eu", "ap", "sa"] {
-            let isPrimary = ["primary, healthy", "promotedSecondary, healthy"].contains(texts["\(region) role"] ?? "")
-            texts["\(region) needs a resync"] = isPrimary ? nil : "yes"
-        }
+        for region in ["us", "eu", "ap", "sa"] { texts["\(region) needs a resync"] = "yes" }
+        texts["epoch"] = Self.derivedEpoch
     }
 
     private static func text(_ write: OutstandingWrite) -> String {

@@ -11,20 +11,24 @@ struct StoreSetup: Sendable, CustomTestStringConvertible {
         case new
         /// What a `Service` puts into it.
         case worked
-        /// The same, after a backup and its restoration.
+        /// The same, after a backup and its restoration with the backup's epoch.
         case restored
 
         var facts: StoreFacts {
             var facts = self == .new ? StoreFacts.new : .worked
-            if self == .restored { facts.loseLaterWrites() }
+            guard self == .restored else { return facts }
+            facts.loseLaterWrites()
+            facts["eu needs a resync"] = nil
+            facts["epoch"] = "3"
             return facts
         }
 
         /// Creates a closed store.
-        func make(_ path: String) throws {
-            guard self == .restored else { return try close(Service(path, isNew: self == .new)) }
-            try close(Service(path + "-original"))
-            try backUpAndRestore(path + "-original", to: path)
+        ///
+        /// Each restore chooses other positions, so a restored store is equal only to copies of `original`.
+        func make(_ path: String, like original: String? = nil) throws {
+            guard self == .restored, let original else { return try close(Service(path, isNew: self == .new)) }
+            try copyStore(original, to: path)
         }
     }
 
@@ -92,5 +96,5 @@ private func run(_ arguments: [String], program: String = Tool.path()) throws {
 
 private func backUpAndRestore(_ store: String, to path: String) throws {
     try run(["backup", store, "--to", path + "-backup"])
-    try run(["restore", path + "-backup", "--to", path, "--yes"])
+    try run(["restore", path + "-backup", "--to", path, "--epoch", "2", "--yes"])
 }

@@ -2,6 +2,7 @@ import Foundation
 import HoldfastPlatform
 import HoldfastStoreTools
 import HoldfastTesting
+import RegionFailover
 import TestSupport
 import Testing
 
@@ -90,7 +91,11 @@ struct SubcommandCell {
 
     private func run(_ store: String) throws -> Tool.Outcome {
         let paths = ["STORE": store, "EQUAL": equal, "NEW": new]
-        let commands = use.command.components(separatedBy: " | ").map { command in
+        let gap = state.content == .restored ? try StoreFacts.positionGap(of: "eu", in: equal) : 0
+        let shifted = use.command.replacing(/(--position|--through) ([0-9]+)/) {
+            "\($0.1) \(gap + (UInt64($0.2) ?? 0))"
+        }
+        let commands = shifted.components(separatedBy: " | ").map { command in
             command.split(separator: " ").map { paths[String($0)] ?? String($0) }
         }
         let isHere = !isOnFullDisk || store != self.store

@@ -32,9 +32,7 @@ struct SubcommandUse: Sendable {
     static func lasting(_ output: String) -> String {
         let names =
             /uuid|oldestMs|fileBytes|openedBy|message|action|next|store|storedBytes|compressionRatio|blocks|warning/
-        // Each restore has its own source and time.
-        let output = output.replacing(/"event":"restored"[^}]*/, with: #""event":"restored""#)
-            .replacing(/"closedCleanly":[a-z]+|\{"check":"lock","verdict":"(ok|warn)".*/, with: "")
+        let output = output.replacing(/"closedCleanly":[a-z]+|\{"check":"lock","verdict":"(ok|warn)".*/, with: "")
         return output.replacing(/"([A-Za-z]+)":("[^"]*"|[^,}]*)/) { member in
             member.output.1.wholeMatch(of: names) == nil ? member.output.0 : ""
         }
@@ -141,7 +139,7 @@ extension SubcommandUse {
             facts["eu dead 14"] = entry
             facts["eu lost 14...14"] = "parked"
         },
-        changes("move STORE --region ap --to-region sa --yes", needsRoom: true) { facts in
+        changes("move STORE --region ap --to-region sa --force --yes", needsRoom: true) { facts in
             for position in 4...21 { facts["sa entry \(position - 3)"] = facts["ap entry \(position)"] }
             facts.removeEntries(4...21, of: "ap")
             if let mark = facts["ap needs a resync"] { facts["sa needs a resync"] = mark }
@@ -202,7 +200,11 @@ extension SubcommandUse {
         changes("region failover STORE --automatic on") { _ in },
         changes("region pause STORE eu --reason upgrade") { $0["eu paused"] = "upgrade" },
         changes("region resume STORE sa") { $0["sa paused"] = nil },
-        changes("region clear-resync STORE ap") { $0["ap needs a resync"] = nil },
+        changes("region clear-resync STORE ap") { facts throws(Refusal) in
+            // The entries of a restored queue are older than the writes that it lacks.
+            guard facts["epoch"] != "3" else { throw Refusal(status: 1) }
+            facts["ap needs a resync"] = nil
+        },
         changes("region limits STORE eu --entries 50") { $0["eu limits"] = "50 entries, reject" },
         changes("region replay STORE eu --rate 50") { $0["eu rate"] = "50" },
     ]

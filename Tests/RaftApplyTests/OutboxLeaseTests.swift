@@ -98,6 +98,23 @@ import Testing
         await controller.close()
     }
 
+    @Test("a cluster that is created again gets no lease until its region's mark is cleared") func emptied()
+        async throws
+    {
+        for isFirst in [true, false] {
+            let plugs = try await Plugs(count: 1)
+            let (keeper, running) = startKeeper(of: plugs[0])
+            if !isFirst {
+                try await awaitRefusal(by: keeper, containing: "emptied or rolled back")
+                #expect(try await controller.clearResync("us").count == 1)
+            }
+            #expect(try await keeper.write(waitMilliseconds: .max) { $0 } == 1)
+            running.cancel()
+            await plugs.end()
+        }
+        await controller.close()
+    }
+
     @Test("it refuses to act as a controller, and names the real one") func refusals() async throws {
         let plugs = try await Plugs(count: 1)
         let (_, running) = startKeeper(of: plugs[0])

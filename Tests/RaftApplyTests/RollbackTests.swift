@@ -20,6 +20,7 @@ import Testing
         #expect(try await cluster.entries.count == 9)
         #expect(cluster.logged.count("An older snapshot was ignored") == 2)
         for plug in cluster.plugs { #expect(await ReplicatedController(plug).health().hasIgnoredRestore) }
+        try await until { try await cluster.controller.statistics().filter(\.needsResync).count == 2 }
         try cluster.restore(try cluster.copy(backup))
         for plug in cluster.plugs { #expect(await !ReplicatedController(plug).health().hasIgnoredRestore) }
         try await cluster.controller.append([Replicas.write(5), Replicas.write(7)], to: "eu", ifEpoch: 2)
@@ -45,6 +46,26 @@ import Testing
             await plug.close()
         }
         #expect(concerns == [1, 0])
+    }
+
+    @Test("a snapshot that is older than a repaired plug, but not than its application, is no ignored restore")
+    func repaired() async throws {
+        let cluster = try await HostedPlugs(count: 1)
+        let (older, repair) = (cluster.directory.appending("older"), cluster.directory.appending("repair"))
+        try cluster.commit("first")
+        try cluster[0].sync()
+        let first = cluster[0].durableIndex
+        try cluster.commit("second")
+        try cluster[0].snapshot(to: older)
+        try cluster.commit("third")
+        try cluster[0].snapshot(to: repair)
+        await cluster.end()
+        let plug = try await Plugs.open(cluster.path(1), "m1")
+        try plug.restore(from: repair)
+        try plug.apply(appending: [.put("first", "v")], to: ["eu"], at: first, time: Timestamp(milliseconds: 0))
+        try plug.restore(from: older)
+        #expect(await !ReplicatedController(plug).health().hasIgnoredRestore)
+        await plug.close()
     }
 
     @Test("no command with a position from before a rollback has an effect, even after a second one") func late()

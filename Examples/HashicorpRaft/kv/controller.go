@@ -57,7 +57,7 @@ func (s *Store) routeController(w http.ResponseWriter, r *http.Request) error {
 func (s *Store) serveLease(w http.ResponseWriter, r *http.Request) error {
 	query := r.URL.Query()
 	fields := holdfast.Fields{"region": query.Get("region")}
-	for _, name := range []string{"process", "drained"} {
+	for _, name := range []string{"process", "drained", "epochSeen", "cluster", "nonce"} {
 		if !query.Has(name) {
 			continue
 		}

@@ -138,8 +138,9 @@ func (s *Store) clearMarks(before health) error {
 		if !marked[name] {
 			continue
 		}
-		// With the epoch, the request cannot clear the mark of a later restore.
-		fields := holdfast.Fields{"region": name, "epoch": before.Epoch}
+		// With the epoch, the request cannot clear the mark of a later restore. It needs force while older entries are
+		// queued, which is safe because the copy is queued behind them.
+		fields := holdfast.Fields{"region": name, "epoch": before.Epoch, "force": true}
 		if err := s.fsm.plug.Call("clear-resync", fields, nil); err != nil {
 			return err
 		}

@@ -14,6 +14,9 @@ extension CurlResponse {
         confirmed != nil && headers[DeliveryHeader.missing.lowercased()] == confirmed?.text
     }
 
+    /// The highest epoch that the receiver has seen, if it says so.
+    var epoch: UInt64? { headers[DeliveryHeader.epoch.lowercased()].flatMap { UInt64($0) } }
+
     /// The body, without the line break that many servers add.
     func text(bytesMax: Int = .max) -> String {
         String(decoding: body.prefix(bytesMax), as: UTF8.self).trimmingWhitespace

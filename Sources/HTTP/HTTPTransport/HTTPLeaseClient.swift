@@ -65,7 +65,8 @@ public struct HTTPLeaseClient: Sendable {
     private func address(for request: LeaseRequest) -> String {
         let own = [
             "region=\(request.region)", "process=\(request.process)", request.drained.map { "drained=\($0)" },
-            request.waitsForBacklog ? nil : "waitsForBacklog=false",
+            request.waitsForBacklog ? nil : "waitsForBacklog=false", request.epochSeen.map { "epochSeen=\($0)" },
+            request.outbox.map { "cluster=\($0.cluster)" }, request.outbox.map { "nonce=\($0.nonce)" },
         ]
         return HTTPAddress.text(of: "lead", at: controller.text, parameters: own.compactMap(\.self))
     }

@@ -50,6 +50,7 @@ extension ControlTarget {
                     )
                 } catch {
                     guard error.code == .staleEpoch, ifEpoch == nil else { throw error }
+                    try await admitOutbox(of: sender, commutes: commutes)
                 }
             }
             let outbox = OutboxSender(sender, commutes: commutes, isTable: false)
@@ -75,12 +76,7 @@ extension ControlTarget {
     /// Checks that an outbox may relay its writes now, and records it if it is the primary's.
     private func admitOutbox(of sender: RegionID, commutes: Bool) async throws(HoldfastError) {
         let machine = try localMachine()
-        // Until a restored deployment has its primary, any write could be a late one. A replica that lags errs on the
-        // safe side, because no command begins this state.
-        guard commutes || !machine.leases.awaitsPrimary else {
-            let message = "The writes must stay in their outbox for now. \(FailoverMachine.namingAdvice)"
-            throw HoldfastError(code: .notLeader, message: message)
-        }
+        guard commutes || !machine.leases.awaitsPrimary else { throw .outboxMustWait(code: .notLeader) }
         if machine.hasUnrecordedOutbox(in: sender) { try await commit(.recordOutbox(sender), by: .call) }
     }
 
@@ -110,6 +106,13 @@ extension ControlTarget {
             ]
         )
         return receipts
+    }
+}
+
+extension HoldfastError {
+    /// The refusal of an outbox's writes until a restored deployment has its primary, because any could be a late one.
+    static func outboxMustWait(code: Code) -> Self {
+        Self(code: code, message: "The writes must stay in their outbox for now. \(FailoverMachine.namingAdvice)")
     }
 }
 

@@ -125,7 +125,7 @@ public protocol DeploymentController: Sendable {
     /// Replaces the configuration of the deployment, and adds and removes regions accordingly.
     ///
     /// A new region starts with the mark `needsResync` if the deployment has ever accepted a write. Copy the data to
-    /// it, and then call ``clearResync(_:)``.
+    /// it, and then call ``clearResync(_:force:)``.
     ///
     /// Removing a region also removes its queue. If the queue still has entries or dead letters, this needs `force`.
     /// They are lost then, and the store keeps only their number and their positions.
@@ -181,11 +181,15 @@ public protocol DeploymentController: Sendable {
     /// Clears the resync flag of a region, after the region has been brought up to date by other means.
     ///
     /// The flag means that the region is missing writes that replay cannot deliver. Neither a promotion nor a forced
-    /// readmission clears it.
+    /// readmission clears it. Deliver the region's queue first, then copy the data, and then clear the flag.
     ///
-    /// - Throws: ``HoldfastError``, with `unknownRegion`.
+    /// - Parameters:
+    ///   - region: The region.
+    ///   - force: Whether to clear the flag although entries are queued that can be older than the missing writes. Pass
+    ///     true if the copy is queued behind them.
+    /// - Throws: ``HoldfastError``, with `unknownRegion`, or with `replayPending` while such entries are queued.
     @discardableResult
-    func clearResync(_ region: RegionID) async throws(HoldfastError) -> [FailoverEvent]
+    func clearResync(_ region: RegionID, force: Bool) async throws(HoldfastError) -> [FailoverEvent]
 
     /// Acknowledges every entry of a region's queue up to a position.
     ///
@@ -214,6 +218,12 @@ extension DeploymentController {
         async throws(HoldfastError) -> Promotion
     {
         try await demoteAndPromote(failed, to: successor, force: force, ifEpoch: ifEpoch) { _ in }
+    }
+
+    /// Clears the resync flag without force; see ``clearResync(_:force:)``.
+    @discardableResult
+    public func clearResync(_ region: RegionID) async throws(HoldfastError) -> [FailoverEvent] {
+        try await clearResync(region, force: false)
     }
 
     /// Switches over with the default timeout; see ``switchover(to:ifEpoch:withinMilliseconds:progress:)``.

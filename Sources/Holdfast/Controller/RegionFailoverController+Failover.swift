@@ -217,8 +217,8 @@ extension RegionFailoverController: DeploymentController {
     }
 
     @discardableResult
-    public func clearResync(_ region: RegionID) async throws(HoldfastError) -> [FailoverEvent] {
-        try await commit(.clearResync(region)).events
+    public func clearResync(_ region: RegionID, force: Bool) async throws(HoldfastError) -> [FailoverEvent] {
+        try await commit(.clearResync(region, force: force)).events
     }
 
     @discardableResult

@@ -1,5 +1,6 @@
 package import HoldfastTextFormats
 public import RegionFailover
+public import ReplayFormat
 
 /// The primary region and its epoch.
 public struct Lead: Sendable, Hashable {
@@ -34,17 +35,35 @@ public struct LeaseRequest: Sendable, Hashable {
     public var drained: UInt64?
     /// Whether a promoted region gets a lease only after it has received the writes of the previous primary.
     public var waitsForBacklog: Bool
+    /// The highest epoch in any response to the process; nil before the first one.
+    ///
+    /// A controller with a lower epoch has lost data, and grants no lease until an operator has named the primary.
+    public var epochSeen: UInt64?
+    /// The outbox plug that sends the request; nil for any other process.
+    public var outbox: OutboxIdentity?
 
     /// Creates a request.
-    public init(region: RegionID, process: UInt64, drained: UInt64? = nil, waitsForBacklog: Bool = true) {
+    public init(
+        region: RegionID,
+        process: UInt64,
+        drained: UInt64? = nil,
+        waitsForBacklog: Bool = true,
+        epochSeen: UInt64? = nil,
+        outbox: OutboxIdentity? = nil
+    ) {
         self.region = region
         self.process = process
         self.drained = drained
         self.waitsForBacklog = waitsForBacklog
+        self.epochSeen = epochSeen
+        self.outbox = outbox
     }
 
     package var members: JSONFields {
-        ["region": region, "process": process, "drained": drained, "waitsForBacklog": waitsForBacklog ? nil : false]
+        [
+            "region": region, "process": process, "drained": drained, "waitsForBacklog": waitsForBacklog ? nil : false,
+            "epochSeen": epochSeen, "cluster": outbox?.cluster, "nonce": outbox?.nonce,
+        ]
     }
 
     package init(_ members: JSONFields) throws(JSONError) {
@@ -52,8 +71,18 @@ public struct LeaseRequest: Sendable, Hashable {
             region: try members.required("region"),
             process: try members.optional("process") ?? 0,
             drained: try members.optional("drained"),
-            waitsForBacklog: try members.optional("waitsForBacklog") ?? true
+            waitsForBacklog: try members.optional("waitsForBacklog") ?? true,
+            epochSeen: try members.optional("epochSeen"),
+            outbox: OutboxIdentity(cluster: try members.optional("cluster"), nonce: try members.optional("nonce"))
         )
+    }
+}
+
+extension OutboxIdentity {
+    /// The identity in the optional fields of a request; nil without a nonce.
+    package init?(cluster: UInt64?, nonce: UInt64?) {
+        guard let nonce else { return nil }
+        self.init(cluster: cluster ?? 0, nonce: nonce)
     }
 }
 
@@ -131,7 +160,7 @@ public struct Lease: Sendable, Hashable {
 // read their responses.
 // swift-format-ignore: AllPublicDeclarationsHaveDocumentation
 extension LeaseRequest: Codable {
-    private enum CodingKeys: CodingKey { case region, process, drained, waitsForBacklog }
+    private enum CodingKeys: CodingKey { case region, process, drained, waitsForBacklog, epochSeen, cluster, nonce }
 
     public init(from decoder: any Decoder) throws {
         let values = try decoder.container(keyedBy: CodingKeys.self)
@@ -139,6 +168,11 @@ extension LeaseRequest: Codable {
         process = try values.decode(UInt64.self, forKey: .process)
         drained = try values.decodeIfPresent(UInt64.self, forKey: .drained)
         waitsForBacklog = try values.decodeIfPresent(Bool.self, forKey: .waitsForBacklog) ?? true
+        epochSeen = try values.decodeIfPresent(UInt64.self, forKey: .epochSeen)
+        outbox = OutboxIdentity(
+            cluster: try values.decodeIfPresent(UInt64.self, forKey: .cluster),
+            nonce: try values.decodeIfPresent(UInt64.self, forKey: .nonce)
+        )
     }
 
     public func encode(to encoder: any Encoder) throws {
@@ -147,6 +181,9 @@ extension LeaseRequest: Codable {
         try values.encode(process, forKey: .process)
         try values.encodeIfPresent(drained, forKey: .drained)
         if !waitsForBacklog { try values.encode(false, forKey: .waitsForBacklog) }
+        try values.encodeIfPresent(epochSeen, forKey: .epochSeen)
+        try values.encodeIfPresent(outbox?.cluster, forKey: .cluster)
+        try values.encodeIfPresent(outbox?.nonce, forKey: .nonce)
     }
 }
 

@@ -98,11 +98,11 @@ public enum AppliedTable {
     /// `apply` runs it first, so only one transaction at a time reads and changes the table's other rows.
     private static let lockStatement = upsertStatement(epochRow(0), last: "holdfast_applied.last")
 
-    /// The statement that takes the lock too, and stores an epoch if it is the highest.
+    /// The statement that takes the lock too, stores an epoch if it is the highest, and returns the highest.
     static func statement(raisingEpochTo epoch: UInt64) -> String {
         let highest =
             "CASE WHEN excluded.last > holdfast_applied.last THEN excluded.last ELSE holdfast_applied.last END"
-        return upsertStatement(epochRow(epoch), last: highest)
+        return upsertStatement(epochRow(epoch), last: highest) + " RETURNING CAST(last AS TEXT)"
     }
 
     /// The statement that reads the rows which show whether a write was applied.

@@ -94,7 +94,7 @@ public final class BatchReceiver: Sendable {
         let confirmed = fields[DeliveryHeader.confirmed.lowercased()].flatMap(WriteIdentity.init(text:))
         let epoch = fields[DeliveryHeader.epoch.lowercased()].flatMap { UInt64($0) }
         return try await respond(fields, Array(body)) { entries in
-            let result = Lock<Bool?>(nil)
+            let result = Lock<ReceivedBatch.Report?>(nil)
             try await commit(
                 ReceivedBatch(
                     entries.map(\.write),
@@ -102,13 +102,16 @@ public final class BatchReceiver: Sendable {
                     epoch: epoch,
                     rejectsOlderEpochs: rejectsOlderEpochs
                 ) {
-                    isMissing in result.withLock { $0 = isMissing }
+                    report in result.withLock { $0 = report }
                 }
             )
-            guard let isMissing = result.withLock({ $0 }) else {
+            guard let report = result.withLock({ $0 }) else {
                 return .failure(Refusal(status: 503, reason: "The receiver has not called 'apply' of the batch."))
             }
-            return .success(isMissing ? confirmed : nil)
+            var findings: [String: String] = [:]
+            findings[DeliveryHeader.missing] = report.isMissing ? confirmed?.text : nil
+            findings[DeliveryHeader.epoch] = report.epoch.map { "\($0)" }
+            return .success(findings)
         }
     }
 
@@ -131,7 +134,7 @@ public final class BatchReceiver: Sendable {
     ) async rethrows -> Response {
         try await respond(Self.fields(headers), Array(body)) { entries in
             if !entries.isEmpty { try await apply(entries) }
-            return .success(nil)
+            return .success([:])
         }
     }
 
@@ -139,11 +142,11 @@ public final class BatchReceiver: Sendable {
         Dictionary(headers.map { ($0.lowercased(), $1.trimmingWhitespace) }) { "\($0), \($1)" }
     }
 
-    /// Passes the request's entries to `apply` in their turn; that returns the confirmed write if the receiver lacks it.
+    /// Passes the request's entries to `apply` in their turn; that returns further headers of the response.
     private func respond(
         _ fields: [String: String],
         _ body: [UInt8],
-        apply: ([QueueEntry]) async throws -> Result<WriteIdentity?, Refusal>
+        apply: ([QueueEntry]) async throws -> Result<[String: String], Refusal>
     ) async rethrows -> Response {
         let stream = fields[DeliveryHeader.stream.lowercased()]
         let (entries, region): ([QueueEntry], RegionID?)
@@ -162,11 +165,10 @@ public final class BatchReceiver: Sendable {
         defer { turn.release() }
         switch try await apply(entries) {
         case .failure(let refusal): return response(refusal)
-        case .success(let missing):
+        case .success(let findings):
             applied = entries.last?.position
-            var headers = headers
+            var headers = headers.merging(findings) { $1 }
             if let applied, let region { headers[DeliveryHeader.applied] = "\(region)/\(applied)" }
-            headers[DeliveryHeader.missing] = missing?.text
             return Response(status: 200, headers: headers, body: "")
         }
     }

@@ -1,3 +1,4 @@
+private import HoldfastPlatform
 public import ReplayFormat
 public import ReplayStore
 
@@ -18,15 +19,23 @@ public struct ReceivedBatch: Sendable {
     private let confirmed: WriteIdentity?
     private let epoch: UInt64
     private let rejectsOlderEpochs: Bool
-    /// Called when the writes have been applied, with whether the receiver lacks ``confirmed``.
-    private let report: @Sendable (_ isMissing: Bool) -> Void
+    /// Called when the writes have been applied.
+    private let report: @Sendable (Report) -> Void
+
+    /// What the sender learns about the receiver's past.
+    struct Report: Sendable {
+        /// Whether the receiver lacks the write that it had confirmed.
+        let isMissing: Bool
+        /// The highest epoch that the receiver has seen.
+        let epoch: UInt64?
+    }
 
     init(
         _ writes: [OutstandingWrite],
         confirmed: WriteIdentity?,
         epoch: UInt64?,
         rejectsOlderEpochs: Bool,
-        report: @escaping @Sendable (_ isMissing: Bool) -> Void
+        report: @escaping @Sendable (Report) -> Void
     ) {
         (self.writes, self.confirmed, self.rejectsOlderEpochs) = (writes, confirmed, rejectsOlderEpochs)
         // A sender that does not name its epoch counts as being in the first.
@@ -41,7 +50,9 @@ public struct ReceivedBatch: Sendable {
     public init(_ batch: ReplayBatch, rejectsOlderEpochs: Bool = false) {
         let writes = batch.entries.map(\.write)
         self.init(writes, confirmed: batch.confirmed, epoch: batch.epoch, rejectsOlderEpochs: rejectsOlderEpochs) {
-            if $0 { batch.reportMissing() }
+            report in
+            if report.isMissing { batch.reportMissing() }
+            batch.response?.withLock { $0.epoch = report.epoch }
         }
     }
 
@@ -59,12 +70,12 @@ public struct ReceivedBatch: Sendable {
         query: (_ statement: String) throws -> [String],
         effect: (_ new: [OutstandingWrite]) throws -> Void
     ) throws {
-        _ = try query(AppliedTable.statement(raisingEpochTo: epoch))
+        let highest = try query(AppliedTable.statement(raisingEpochTo: epoch))
         let isMissing = try confirmed.map {
             try AppliedTable.lacks($0, rows: query(AppliedTable.statement(finding: $0)))
         }
         if !writes.isEmpty { try AppliedTable.apply(writes, epoch: fencingEpoch, query: query, effect: effect) }
-        report(isMissing ?? false)
+        report(Report(isMissing: isMissing ?? false, epoch: highest.first.flatMap { UInt64($0) }))
     }
 
     /// Applies the batch inside your transaction, like the synchronous `apply`, with an asynchronous driver.
@@ -72,13 +83,13 @@ public struct ReceivedBatch: Sendable {
         query: (_ statement: String) async throws -> [String],
         effect: (_ new: [OutstandingWrite]) async throws -> Void
     ) async throws {
-        _ = try await query(AppliedTable.statement(raisingEpochTo: epoch))
+        let highest = try await query(AppliedTable.statement(raisingEpochTo: epoch))
         var isMissing = false
         if let confirmed {
             isMissing = try AppliedTable.lacks(confirmed, rows: await query(AppliedTable.statement(finding: confirmed)))
         }
         if !writes.isEmpty { try await AppliedTable.apply(writes, epoch: fencingEpoch, query: query, effect: effect) }
-        report(isMissing)
+        report(Report(isMissing: isMissing, epoch: highest.first.flatMap { UInt64($0) }))
     }
 
     /// Applies the batch to the state of a ledger, in one transaction with the identities.
@@ -93,7 +104,7 @@ public struct ReceivedBatch: Sendable {
     ) async throws(HoldfastError) {
         let isMissing = try await isMissing(in: ledger)
         if !writes.isEmpty { try await ledger.apply(writes, epoch: epoch(for: ledger), effect) }
-        report(isMissing)
+        report(Report(isMissing: isMissing, epoch: ledger.highestEpoch))
     }
 
     /// Applies the batch to another system, and then records it in a ledger.
@@ -114,7 +125,7 @@ public struct ReceivedBatch: Sendable {
             try await effect(new)
             try await ledger.record(new)
         }
-        report(isMissing)
+        report(Report(isMissing: isMissing, epoch: ledger.highestEpoch))
     }
 
     /// The epoch to pass to a ledger, which always rejects a lower one than it has.

@@ -123,10 +123,7 @@ final class OutboxRelay: RegionWorker {
             renumberings.withLock { $0 += 1 }
             defer { renumberings.withLock { $0 += 1 } }
             try await OutboxRepair.renumber(first.incarnation, from: first.sequence, query: query)
-            warn(
-                "The database was restored, and lacks writes that other regions have; new writes are renumbered",
-                error
-            )
+            warn("The database or the store was restored, so the regions may differ; new writes are renumbered", error)
             return true
         }
     }

@@ -26,7 +26,7 @@ internal import ReplayStore
 ///
 /// The store recognises a reused sequence number by the write's timestamp. The clocks of a region's processes must
 /// therefore differ by less than the time that a restore takes. Detection also depends on a record in the store, so run
-/// the same statement if you lose the store and restore a database at the same time.
+/// the same statement if you restore a database, and replace the store by other means than `holdfast restore`.
 public enum OutboxTable {
     /// The statements that create the tables if they do not exist, for SQLite 3.35 or later and for PostgreSQL.
     public static let schema = [

@@ -40,9 +40,13 @@ package struct ProbeResponse: Sendable {
     package var delayMilliseconds: Int64?
     /// Whether the region lacks the write that the probe has named.
     package var isMissing: Bool
+    /// The highest epoch that the receiver has seen, if it says so.
+    package var epoch: UInt64?
 
-    package init(delayMilliseconds: Int64? = nil, isMissing: Bool = false) {
-        (self.delayMilliseconds, self.isMissing) = (delayMilliseconds, isMissing)
+    package init(delayMilliseconds: Int64? = nil, isMissing: Bool = false, epoch: UInt64? = nil) {
+        self.delayMilliseconds = delayMilliseconds
+        self.isMissing = isMissing
+        self.epoch = epoch
     }
 }
 

@@ -16,8 +16,7 @@ final class RegionReplay: Sendable {
     let target: (any ReplayTarget)?
     let metrics: ReplayMetrics
     let status: Lock<ReplayStatus>
-    /// Set while the region must be marked because it lacks a confirmed write: the ``DeliveryRecord/resyncs`` of then.
-    let missing = Lock<UInt32?>(nil)
+    let findings = Lock(RegionFindings())
     /// Set by ``retryNow()`` to skip the current backoff.
     let isRetryWanted = Atomic(false)
     private let stop: QueueSignal
@@ -33,7 +32,7 @@ final class RegionReplay: Sendable {
     ) {
         self.queues = queues
         self.region = region
-        self.probes = probe.map { [missing] in ReplayProbes(queues, region, missing: missing, $0) }
+        self.probes = probe.map { [findings] in ReplayProbes(queues, region, findings, $0) }
         self.target = target
         self.stop = stop
         self.metrics = ReplayMetrics(region, queues.ownStore?.options.metrics ?? MetricScope())

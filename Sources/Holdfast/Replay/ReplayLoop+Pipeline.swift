@@ -134,7 +134,7 @@ extension ReplayLoop {
     private func acknowledgeDelivered(_ window: inout SendWindow) async throws(HoldfastError) {
         let done = window.acknowledgeable(at: elapsed)
         guard let last = done.last else { return }
-        for flight in done { noteMissingWrite(flight.batch) }
+        for flight in done { noteFindings(flight.batch) }
         // One acknowledgement reports for all of these batches, so any missing receipt must show in it.
         if done.contains(where: { $0.batch.response?.withLock(\.hasReceipt) == false }) {
             last.batch.response?.withLock { $0.hasReceipt = false }

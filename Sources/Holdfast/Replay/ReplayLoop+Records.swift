@@ -10,15 +10,37 @@ extension ReplayLoop {
     /// The shortest interval at which the failures of an unavailable region are stored.
     private static let failureIntervalMilliseconds: Int64 = 60_000
 
-    /// Notes what the response to a delivered batch has said about the region's earlier writes.
-    func noteMissingWrite(_ batch: ReplayBatch) {
-        guard batch.confirmed != nil, batch.response?.withLock(\.isMissing) == true else { return }
-        replay.missing.withLock { $0 = batch.deliveries.resyncs }
+    /// Notes what the response to a delivered batch has said about the region's past.
+    func noteFindings(_ batch: ReplayBatch) {
+        guard let response = batch.response?.withLock({ $0 }) else { return }
+        replay.findings.withLock { findings in
+            if batch.confirmed != nil, response.isMissing { findings.missing = batch.deliveries.resyncs }
+            findings.add(epoch: response.epoch)
+        }
     }
 
-    /// Marks the region if a batch or a probe has found that it lacks a write which it had confirmed.
-    func recordMissingWrite() async throws(HoldfastError) {
-        guard let resyncs = replay.missing.withLock({ $0 }) else { return }
+    /// Stores what batches and probes have found out.
+    func recordFindings() async throws(HoldfastError) {
+        let findings = replay.findings.withLock { $0 }
+        if let epoch = findings.epoch { try await compareEpoch(with: epoch) }
+        if let resyncs = findings.missing { try await recordMissingWrite(resyncs: resyncs) }
+    }
+
+    /// Notices that the store has gone back if the receiver has seen a later epoch.
+    ///
+    /// Without configured leases, each region can have a store of its own, whose epochs are unrelated.
+    private func compareEpoch(with seen: UInt64) async throws(HoldfastError) {
+        let machine = try await queues.read { (view) throws(HoldfastError) in try view.machine() }
+        if seen > machine.epoch, seen < Int64.max, machine.configuration.leaseMilliseconds != nil,
+            snapshot.settings.receipts != .off
+        {
+            try await queues.recordLostEpoch(seen, seenBy: region)
+        }
+        replay.findings.withLock { $0.epoch = nil }
+    }
+
+    /// Marks the region, which lacks a write that it had confirmed.
+    private func recordMissingWrite(resyncs: UInt32) async throws(HoldfastError) {
         if !snapshot.row.needsResync || snapshot.deliveries.resyncs != resyncs,
             try await !queues.commit(.recordMissingWrite(region, resyncs: resyncs)).events.isEmpty
         {
@@ -27,7 +49,7 @@ extension ReplayLoop {
                 "The region lacks a write that it had confirmed, so it was restored or emptied; it needs a resync"
             )
         }
-        replay.missing.withLock { if $0 == resyncs { $0 = nil } }
+        replay.findings.withLock { if $0.missing == resyncs { $0.missing = nil } }
     }
 
     /// Stores why the entry at `position` was not delivered, so that the tool can say so while no service runs.

@@ -27,7 +27,7 @@ extension ReplayLoop {
             attempts += 1
             wait.skip()
         case .delivered:
-            noteMissingWrite(batch)
+            noteFindings(batch)
             try await acknowledge(batch)
             await recordDelivery(batch, attempt)
             updateThroughput(of: batch.entries.count, sentAt: attempt.started)
@@ -114,7 +114,7 @@ extension ReplayLoop {
         while true {
             do throws(HoldfastError) {
                 // After the acknowledgement, the region would be asked only for a write that it has.
-                try await recordMissingWrite()
+                try await recordFindings()
                 try await queues.commit(.acknowledge(region, through: batch.through, batch: batch.sent, ifEpoch: nil))
                 return
             } catch {

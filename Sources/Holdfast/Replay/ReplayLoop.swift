@@ -97,7 +97,7 @@ final class ReplayLoop {
 
     /// Waits, or sends the head of the queue and acts on the outcome.
     func step() async throws(HoldfastError) {
-        try await recordMissingWrite()
+        try await recordFindings()
         guard let reading = try await waitOrRead() else { return }
         if let target = pipelineTarget { return try await runPipeline(reading, to: target) }
         let batch = batch(of: reading.head)

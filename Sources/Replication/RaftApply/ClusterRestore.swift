@@ -64,7 +64,7 @@ package struct ClusterRestore: Sendable {
     /// - Parameters:
     ///   - source: A store, a backup, or the directory of a replica.
     ///   - destination: The directory of the new replica.
-    ///   - epochSeen: The highest epoch that any region or receiver has seen; only a local store does not need it.
+    ///   - epochSeen: The highest epoch that any region or receiver has seen; nil if that is unknown.
     ///   - log: The log, which must not exist yet.
     /// - Throws: `HoldfastError`, if the source is the directory of a replica that cannot be read.
     package init(of source: String, to destination: String, epochSeen: UInt64?, _ log: any NewLog) throws(HoldfastError)
@@ -83,14 +83,14 @@ package struct ClusterRestore: Sendable {
         }
         if !isBackup, try !StoreReservation.acquire(source, LockWait(milliseconds: 0)) { throw inUse }
         let found = try Self.readSource(source)
-        let request = "\(found.name) above epoch \(max(epochSeen ?? 0, found.machine.epoch))"
+        let request = "\(found.name) above epoch \(epochSeen.map { "\(max($0, found.machine.epoch))" } ?? "unknown")"
         let (recorded, existing) = (try recordedIdentity(for: request), try await log.existingIdentity())
         guard existing == nil || existing == recorded else { throw logExists }
         var identity = recorded ?? []
         if recorded == nil { identity = try await log.generateIdentity() }
         let cluster = "the cluster with the log \(identity.hex) (\(log.name))"
         let moves = found.isLocalStore || found.movedTo?.contains(identity.hex) == true
-        try checkSource(found, moves: moves)
+        try checkForGaps()
         // A local store that has missed an epoch is an old copy, so it is restored like a backup. That would discard
         // the queues of a write-ahead log, which the review refuses.
         let mayLackWrites = !moves || epochSeen ?? 0 > found.machine.epoch && !found.superblock.hasWAL
@@ -146,12 +146,12 @@ package struct ClusterRestore: Sendable {
         // The restored store may use every feature of this version, so record the newest command version, which makes
         // replicas with an older program refuse the store.
         let applied = RaftRows.Applied.restored(at: now, version: FailoverCommand.versionMax)
-        var restoration = Restoration(FailoverStateMachine.storeID(of: identity), epochSeen: epochSeen ?? 0)
+        let store = FailoverStateMachine.storeID(of: identity)
+        var restoration = Restoration(store, epochSeen: epochSeen, mayLackWrites: mayLackWrites)
         let clock = try StoreReader.open(source).withSnapshot { (view) throws(HoldfastError) in
             try view.clockForReplicas(at: SystemTime().reading)
         }
         restoration.log = Restoration.Log(cluster: identity, applied: applied, clock: clock)
-        restoration.mayLackWrites = mayLackWrites
         // A later attempt could not tell an incomplete store from another program's directory.
         let parent = FileSystem.parent(of: path)
         let scratch = try system { () throws(SystemError) in try ScratchDirectory(in: parent) }
@@ -235,16 +235,10 @@ package struct ClusterRestore: Sendable {
         return review
     }
 
-    private func checkSource(_ found: Source, moves: Bool) throws(HoldfastError) {
-        guard moves || epochSeen != nil else {
-            throw .invalid(
-                field: "epoch",
-                "'\(source)' is a copy with epoch \(found.machine.epoch), and the original may have had failovers since. "
-                    + "Nothing was changed. Give the highest epoch that any region or receiver has seen with --epoch."
-            )
-        }
-        // Refuse a queue that lacks positions which no operator has removed. A replica treats such a gap as damage to
-        // its own disk and needs a snapshot, but every replica would have the same gap.
+    /// Refuses a queue that lacks positions which no operator has removed.
+    ///
+    /// A replica treats such a gap as damage to its own disk and needs a snapshot, but every replica would have it.
+    private func checkForGaps() throws(HoldfastError) {
         let damaged = try StoreReader.open(source).withSnapshot { (view) throws(HoldfastError) -> RegionID? in
             for (region, row) in try view.regionRows() where row.hasGaps {
                 var positions = row.entries

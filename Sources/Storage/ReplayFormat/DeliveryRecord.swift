@@ -39,6 +39,12 @@ package struct DeliveryRecord: Sendable, Hashable {
     /// It is nil if an earlier release has made the dead letters, so that any position may have left in that way.
     package var overtakenThrough: UInt64?
     package var failure: Failure?
+    /// The position before which the entries are older than a write that the queue lacks; nil if there is no such write.
+    ///
+    /// If they were delivered after a copy of the data, they would overwrite its newer values.
+    package var hole: UInt64?
+    /// The outbox plugs that have requested leases for the region since its last resync.
+    package var outboxes = KnownOutboxes()
 
     /// How long a URL must give receipts before they are demanded, so that its servers can be upgraded one at a time.
     package static let probationMilliseconds: Int64 = 600_000
@@ -58,6 +64,21 @@ package struct DeliveryRecord: Sendable, Hashable {
         receipts = known
     }
 
+    /// Records that the queue lacks a write which is newer than its entries before `position`.
+    package mutating func addHole(before position: UInt64) { hole = max(hole ?? 0, position) }
+
+    /// Records that the region's data has been replaced with a copy.
+    ///
+    /// `isForced`: Whether the outboxes that were refused are accepted beside the known ones.
+    package mutating func recordResync(isForced: Bool) {
+        // The copy has replaced the region's record of the writes that it has applied.
+        confirmed = nil
+        resyncs &+= 1
+        // It also has the missing writes, which a retry of an earlier dead letter would overwrite.
+        if let hole = hole.take() { overtakenThrough = overtakenThrough.map { max($0, hole) } }
+        outboxes.reset(keepingAll: isForced)
+    }
+
     /// The fields of the row, without the checksum.
     package func encoded() -> [UInt8] {
         var bytes = [UInt8](bigEndian: resyncs)
@@ -69,7 +90,8 @@ package struct DeliveryRecord: Sendable, Hashable {
         }
         bytes.append(optional: overtakenThrough) { $0.append(bigEndian: $1) }
         bytes.append(optional: failure) { $0 += $1.encoded() }
-        return bytes
+        bytes.append(optional: hole) { $0.append(bigEndian: $1) }
+        return bytes + outboxes.encoded()
     }
 
     package init(decoding fields: Span<UInt8>) throws(FormatError) {
@@ -85,6 +107,8 @@ package struct DeliveryRecord: Sendable, Hashable {
         }
         if try reader.flag("overtaken") { overtakenThrough = try reader.number(UInt64.self, "overtaken") }
         if try reader.flag("failure") { failure = try Failure(&reader) }
+        if try reader.flag("hole") { hole = try reader.number(UInt64.self, "hole") }
+        outboxes = try KnownOutboxes(&reader)
         try reader.end("the row of the deliveries")
     }
 }

@@ -102,6 +102,16 @@ package struct FrameEntries: Sendable {
         return parts
     }
 
+    /// See ``SeenRow/fingerprint(_:key:value:)``.
+    package func fingerprint(_ index: Int) -> UInt32 {
+        let (row, bytes) = (row(index), content.span)
+        return SeenRow.fingerprint(
+            columns.kind(row),
+            key: bytes.extracting(columns.keys[row]),
+            value: bytes.extracting(columns.values[row])
+        )
+    }
+
     /// A copy of an entry's write.
     package func write(_ index: Int) -> OutstandingWrite { columns.write(row(index), in: content.span) }
 

@@ -154,9 +154,41 @@ package enum SeenRow {
         [UInt8](room: 8 + Row.checksumSize) { $0.append(bigEndian: sequence) }
     }
 
+    /// Encodes the value of a row for a range of a queue's identities, which has fingerprints if any is known.
+    package static func last(_ sequence: UInt64, _ ends: Fingerprints) -> [UInt8] {
+        [UInt8](room: 16 + Row.checksumSize) {
+            $0.append(bigEndian: sequence)
+            if ends != Fingerprints() { $0.append(bigEndian: UInt64(ends.first) << 32 | UInt64(ends.last)) }
+        }
+    }
+
     /// Decodes the value of a row for a range of identities: the range's last sequence number.
     package static func last(decoding fields: Span<UInt8>) throws(FormatError) -> UInt64 {
-        try Key.number(from: fields)
+        try Key.number(from: fields.count == 16 ? fields.extracting(..<8) : fields)
+    }
+
+    /// The fingerprints of the first and the last write of a range, with 0 for one that is unknown.
+    ///
+    /// They expose a writer whose counter starts again or passes its old end, even after those writes have left.
+    package struct Fingerprints: Sendable, Hashable {
+        package var first: UInt32 = 0
+        package var last: UInt32 = 0
+
+        package init() {}
+
+        /// Reads them from a stored row that ``SeenRow/range(_:_:in:)`` has accepted.
+        package init(ofRow value: Span<UInt8>) {
+            guard value.count == 16 + Row.checksumSize else { return }
+            let both: UInt64 = value.bigEndian(at: 8)
+            first = UInt32(both >> 32)
+            last = UInt32(truncatingIfNeeded: both)
+        }
+    }
+
+    /// The fingerprint of a write, which is never 0; like a comparison, it ignores the timestamp and the clock.
+    package static func fingerprint(_ kind: OutstandingWrite.Kind, key: Span<UInt8>, value: Span<UInt8>) -> UInt32 {
+        let sum = XXH3.hash64(key) &* 3 &+ XXH3.hash64(value) &+ UInt64(kind.rawValue)
+        return max(1, UInt32(truncatingIfNeeded: sum))
     }
 
     /// A range of accepted identities.

@@ -26,6 +26,8 @@ package struct OutboxRecord: Sendable, Hashable {
     /// The newest relayed write of each outbox incarnation, ordered from least to most recently updated.
     private var watermarks: [Watermark] = []
     package private(set) var late: [RegionID: LateWrites] = [:]
+    /// When the store was last restored from a backup, whose watermarks can be as old as a restored database.
+    package var restoredAt: Timestamp?
 
     package init() {}
 
@@ -33,9 +35,12 @@ package struct OutboxRecord: Sendable, Hashable {
     /// restored.
     ///
     /// The timestamp distinguishes it from a retry: a retried write cannot be newer than every write that its outbox
-    /// has relayed.
+    /// has relayed. After a restore of the store, any number of an incarnation from before may have been relayed. An
+    /// outbox's incarnation is the time at which it began.
     package func reusesNumber(_ write: OutstandingWrite) -> Bool {
-        guard let made = write.timestamp, let mark = watermarks.last(where: { $0.covers(write) }) else { return false }
+        guard let made = write.timestamp else { return false }
+        if let restoredAt, made > restoredAt, write.incarnation < restoredAt.milliseconds { return true }
+        guard let mark = watermarks.last(where: { $0.covers(write) }) else { return false }
         return write.sequence <= mark.identity.sequence && made > mark.made
     }
 
@@ -79,6 +84,7 @@ package struct OutboxRecord: Sendable, Hashable {
             bytes.append(bigEndian: writes.count)
             bytes.append(bigEndian: writes.last.milliseconds)
         }
+        if let restoredAt { bytes.append(bigEndian: restoredAt.milliseconds) }
         return bytes
     }
 
@@ -96,6 +102,7 @@ package struct OutboxRecord: Sendable, Hashable {
             let (origin, count) = (try reader.region("origin"), try reader.number(UInt64.self, "late writes"))
             late[origin] = LateWrites(count: count, last: Timestamp(milliseconds: try reader.signed("last")))
         }
+        if reader.remaining > 0 { restoredAt = Timestamp(milliseconds: try reader.signed("restored")) }
         try reader.end("the row 'outbox'")
     }
 }

@@ -113,6 +113,9 @@ extension OutstandingWrite {
         if value != write.value { parts.append(.value) }
         return parts
     }
+
+    /// See ``SeenRow/fingerprint(_:key:value:)``.
+    package var fingerprint: UInt32 { SeenRow.fingerprint(kind, key: key.span, value: value.span) }
 }
 
 /// The identity of a write: the log that numbered it, the log's incarnation, and the number.

@@ -57,9 +57,10 @@ package struct Superblock: Sendable, Hashable {
     package static let awaitedPrimaryFeature: UInt64 = 16
     /// The feature bit of a store that has recorded its last promotion: older programs cannot read the row `leases`.
     package static let promotionFeature: UInt64 = 256
-    /// The feature bit of the boundaries of appends, of ``DeliveryRecord`` and of the setting for receipts.
+    /// The feature bit of the rows and fields that came with command version 12, apart from those of promotions.
     ///
-    /// Older programs would take them for damage.
+    /// They are the boundaries of appends, ``DeliveryRecord``, the setting for receipts, the fingerprints of identities
+    /// and ``OutboxRecord/restoredAt``. Older programs would take them for damage.
     package static let deliveryFeature: UInt64 = 512
     /// The feature bits that are always written, although a store may not use the features.
     ///

@@ -42,7 +42,7 @@ public struct HoldfastError: Error, Sendable, Hashable {
         public static var replayPending: Self { Self(.replayPending) }
         /// Writes for the region were dropped or damaged.
         ///
-        /// Nothing changed. Copy the data to the region, then clear its resync mark.
+        /// Nothing changed. Deliver the region's queue, then copy the data to it, and then clear its resync mark.
         public static var needsResync: Self { Self(.needsResync) }
         /// The caller's epoch is out of date because the acting primary has changed.
         ///

@@ -430,6 +430,8 @@ struct FixtureMaker {
             ),
             .acknowledge("eu", through: 3, batch: batch, ifEpoch: nil),
             .recordFailure("eu", DeliveryRecord.Failure(position: 4, at: controller.now, text: "status 422")),
+            .identifyOutbox("eu", OutboxIdentity(cluster: 7, nonce: 1)),
+            .identifyOutbox("eu", OutboxIdentity(cluster: 7, nonce: 2)), .markResync("eu"),
         ] {
             _ = try await controller.commit(command)
         }

@@ -93,7 +93,8 @@ private struct Receivers {
             case 4:
                 await controller.close()
                 let dump = try Tool.run(["dump", path])
-                try #require(try Tool.run(["load", new], input: dump.output).status == 0)
+                try #require(try Tool.run(["load", new + "-loaded"], input: dump.output).status == 0)
+                _ = try StoreBackup.restore(new + "-loaded", to: new, as: .random(), mayLackWrites: false)
             case 5:
                 // The receivers do not forget the writes of the removed queue.
                 var fewer = NumberedWriteTests.configuration

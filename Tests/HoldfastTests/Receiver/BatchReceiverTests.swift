@@ -74,7 +74,7 @@ import Testing
             let response = try await receiver.receiveOnce(headers: headers, body: body) { batch in
                 try await batch.apply(recordingIn: ledger) { new in applied.withLock { $0 += new.map(\.sequence) } }
             }
-            #expect(response.status == 200)
+            #expect(response.status == 200 && response.headers["Holdfast-Epoch"] == "2")
             return response.headers["Holdfast-Missing"]
         }
         #expect(try await missing(Self.lines(2...3), confirmed: 1) == write(1).identity.text)

@@ -108,6 +108,28 @@ import Testing
         await controller.close()
     }
 
+    @Test(
+        "a receiver's later epoch shows a lost store, if leases are configured and receipts count",
+        arguments: [(true, ReplaySettings.Receipts.auto), (true, .off), (false, .auto)]
+    )
+    func laterEpoch(hasLeases: Bool, receipts: ReplaySettings.Receipts) async throws {
+        var settings = ReplaySettings()
+        settings.receipts = receipts
+        try await controller.setReplaySettings(settings, for: "eu")
+        try await LocalQueues(controller).commit(.setLease(hasLeases ? 1000 : nil))
+        try region.respond(#"{"Holdfast-Applied":"RECEIPT","Holdfast-Epoch":"5"}"#)
+        try await replaying {
+            try await until { try await controller.pendingCount(for: "eu") == 0 }
+            // An epoch that appears while the replay runs is that of another sender.
+            try region.respond(#"{"Holdfast-Applied":"RECEIPT","Holdfast-Epoch":"9"}"#)
+            try await controller.append(key: "k", value: "v", to: "eu")
+            try await until { try await controller.pendingCount(for: "eu") == 0 }
+        }
+        let isNoticed = hasLeases && receipts == .auto
+        #expect(await isMarked() == isNoticed && controller.epoch == (isNoticed ? 6 : 1))
+        await controller.close()
+    }
+
     @Test("an error masks the credentials that a response repeats, and its summary quotes nothing") func secrets()
         async throws
     {

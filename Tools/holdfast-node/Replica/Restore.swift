@@ -17,16 +17,13 @@ struct Restore: AsyncParsableCommand {
         abstract: "Start a new cluster from a store or a backup.",
         discussion: """
             This command writes the directory of the first replica, and creates the log under an unused prefix in \
-            etcd. The new cluster keeps the queues, dead letters, write identities, settings and history, and starts \
-            in a higher epoch. Afterwards, start one replica with that directory and the others with empty \
-            directories. If the command is interrupted, run it again.
+            etcd. The new cluster keeps the queues, dead letters, write identities, settings and history. Afterwards, \
+            start one replica with that directory and the others with empty directories. If the command is \
+            interrupted, run it again.
 
-            A local store must be closed first. It is migrated into the cluster, and rejects changes from then on. A \
-            backup or a replica's directory is left unchanged. Because such a copy may be missing later writes, every \
-            region except the acting primary is marked as needing a resynchronisation, unless the deployment has a \
-            write-ahead log. If --epoch is above the copy's epoch, the primary has changed since. Then all regions \
-            are marked, and none gets a lease until you name the one with the newest data with 'holdfast region \
-            clear-resync'.
+            A local store must be closed first. It is migrated into the cluster with its epoch, and rejects changes \
+            from then on. A backup or a replica's directory is left unchanged. Because such a copy may lack later \
+            writes, the regions are marked and the epoch is raised, as 'holdfast help restore' describes.
 
             Stop all old replicas first. The command warns about those that it finds running on the same etcd.
 
@@ -42,7 +39,7 @@ struct Restore: AsyncParsableCommand {
     var to: String
     @Option(
         help: ArgumentHelp(
-            "The highest epoch that any region or receiver has seen; required unless the source is a local store.",
+            "The highest epoch that any region or receiver has seen (default: unknown).",
             valueName: "number"
         )
     )

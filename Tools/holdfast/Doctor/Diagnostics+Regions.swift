@@ -124,7 +124,7 @@ extension Diagnostics {
                 "Writes for this region are missing, so replay alone cannot bring it up to date. "
                 + "No failover chooses it."
             let action = advice("region clear-resync", "--region \(queue.region)", state)
-            warn(queue, message, "First copy the data to it. \(action)")
+            warn(queue, message, "Let it receive its queue, and then copy the data to it. \(action)")
         }
         let gone = [
             ("dropped (by a limit or an operator)", queue.dropped), ("lost to damage", queue.lost),

@@ -14,6 +14,7 @@ extension Diagnostics {
             if state?.machine.leases.awaitsPrimary == true {
                 steps.append("Name the primary before you go on, because the first mark that you clear chooses it.")
             }
+            steps.append("The region must have received its queue before the copy.")
             let condition = isServed ? "" : ", while the member is running and serves its control socket"
             steps.append("Then remove this record\(condition). Run: holdfast region clear-resync \(arguments)")
             addFinding(.warn, check: "unqueued writes", message: "\(record).", action: steps.joined(separator: " "))

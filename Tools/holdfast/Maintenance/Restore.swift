@@ -8,28 +8,27 @@ struct Restore: ParsableCommand, Interruptible {
         commandName: "restore",
         abstract: "Create a new store from a backup, with a new identity, and verify it.",
         discussion: """
-            The new store has the state at the time of the backup, including the positions and the identities of \
-            accepted writes. Entries that were acknowledged after the backup are queued again. Writes that the \
-            original store accepted after the backup are missing, and can be appended again. Because of them, every \
-            region except the acting primary is marked as needing a resynchronisation. A store that uses write-ahead \
-            replication marks no region, and continues from the most advanced database instead. The backup is not \
-            changed. Without --yes, only the plan is printed.
+            The new store has the state at the time of the backup, with the same identities but new positions. Entries \
+            that were acknowledged after the backup are queued again, and writes that were accepted after it are \
+            missing. The backup is not changed. Without --yes, only the plan is printed.
 
-            Pass --epoch with the highest epoch that any region or receiver has seen. The new store starts above it, \
-            so that receivers accept it. If that epoch is above the backup's, the primary has changed since the \
-            backup. Then all regions are marked, and none gets a lease until you name the one with the newest data \
-            with 'holdfast region clear-resync'.
+            The primary may have changed since the backup too. So the new store starts in a much higher epoch, all \
+            regions are marked as needing a resynchronisation, and none gets a lease until you name the one with the \
+            newest data with 'holdfast region clear-resync'. If --epoch says that no region or receiver has seen a \
+            later epoch than the backup's, its primary continues, and only the others are marked. A store that uses \
+            write-ahead replication marks no region, and continues from the most advanced database instead.
 
-            The source can also be a replica's backup, or the directory of a stopped replica. To move from replicas \
-            to a local store without losing a write, stop the clients and all replicas but one. Run 'holdfast queues' \
-            on that one, which makes it catch up, stop it with SIGTERM, and restore its directory with --up-to-date. \
-            To start replicas from a backup, use 'holdfast-node restore'.
+            With --up-to-date, the command moves a store instead: it marks nothing, and keeps the epoch and the \
+            positions. The source is a closed store, a copy that was made after it was closed, or the directory of a \
+            stopped replica. To leave replicas, stop the clients and all replicas but one. Run 'holdfast queues' on \
+            that one, which makes it catch up, stop it with SIGTERM, and restore its directory. To start replicas \
+            from a backup, use 'holdfast-node restore'.
 
             If the directory exists, its owner also owns the new store; otherwise you do. When you run as root, first \
             create the directory and make the service's user its owner.
 
             Example:
-              holdfast restore /backups/store-2026-11-23 --to ./store --epoch 7 --yes
+              holdfast restore /backups/store-2026-11-23 --to ./store --yes
             """
     )
 
@@ -39,12 +38,12 @@ struct Restore: ParsableCommand, Interruptible {
     var to: String
     @Option(
         help: ArgumentHelp(
-            "The highest epoch that any region or receiver has seen (default: keep the backup's epoch).",
+            "The highest epoch that any region or receiver has seen (default: unknown).",
             valueName: "number"
         )
     )
     var epoch: UInt64?
-    @Flag(help: "The source is a stopped replica that has applied the whole log: mark no region, and keep all queues.")
+    @Flag(help: "The source has every acknowledged write: mark no region, and keep the epoch and all queues.")
     var upToDate = false
     @Flag(help: "Apply the plan (default: print it).")
     var yes = false
@@ -88,17 +87,21 @@ struct Restore: ParsableCommand, Interruptible {
     /// Finds out what the new store would lack, and refuses a replica's directory if the operator can avoid that loss.
     private func review(_ source: String, _ reader: StoreReader) throws -> RestoreReview {
         let isReplica = source != backup
-        if isReplica, let user = try DirectoryLock.exclusiveHolder(of: source) {
+        if isReplica || upToDate, let user = try DirectoryLock.exclusiveHolder(of: source) {
             throw Failure(
                 .inUse,
-                "The replica in '\(backup)' is still running (\(user)), so the new store would lack its later writes. "
-                    + "Nothing was changed. Stop all replicas first, or restore a backup."
+                "The \(isReplica ? "replica" : "service") in '\(backup)' is still running (\(user)), so the new store "
+                    + "would lack its later writes. Nothing was changed. Stop \(isReplica ? "all replicas" : "it") "
+                    + "first, or restore a backup."
             )
         }
-        guard !upToDate || isReplica && DirectoryLock.wasClosedCleanly(in: source) else {
+        let superblock = try reader.superblock()
+        let mayLag =
+            superblock.mode != .local && superblock.backedUp == nil && !DirectoryLock.wasClosedCleanly(in: source)
+        guard !upToDate || !mayLag else {
             throw Failure(
                 .usage,
-                "--up-to-date needs the directory of a replica that has shut down cleanly, because other sources can "
+                "--up-to-date needs a replica that has shut down cleanly, because the files of a killed one can "
                     + "lack writes. Nothing was changed. Start the replica, let it catch up, and stop it with SIGTERM."
             )
         }

@@ -7,9 +7,12 @@ extension Region {
             commandName: "clear-resync",
             abstract: "Clear a region's needsResync flag after you have restored its missing writes.",
             discussion: """
-                After a restore from before a change of primary, all regions have the flag, and none gets a lease. \
-                The first region whose flag you clear then becomes the primary, so begin with the one that has the \
-                newest data.
+                First let the region receive its queue, then copy the data to it, and then clear the flag. The \
+                command is refused while entries are queued that can be older than the missing writes, because they \
+                would overwrite the copy.
+
+                After a restore, all regions can have the flag, and none gets a lease. The first region whose flag \
+                you clear then becomes the primary, so begin with the one that has the newest data.
 
                 The command also removes the record of committed writes that a RaftPlug could not queue for the \
                 region, even if the deployment has no region with that name.
@@ -20,11 +23,13 @@ extension Region {
         )
 
         @OptionGroup var target: Target
+        @Flag(help: "Clear the flag although such entries are queued, for example because the copy follows them.")
+        var force = false
 
         func run() async throws {
             try await target.change { store, more in
                 let wasAwaited = (try? await store.state().machine.leases.awaitsPrimary) ?? false
-                let events = try await store.execute(.clearResync(target.region)).events
+                let events = try await store.execute(.clearResync(target.region, force: force)).events
                 guard wasAwaited, let machine = try? await store.state().machine, machine.actingPrimary == target.region
                 else { return events }
                 let text =

@@ -127,10 +127,9 @@ struct MovePlan {
     var unseenWrites: String? {
         guard policy != .force, addsWrites else { return nil }
         let others = target.row.counters.accepted - min(target.row.counters.accepted, ownAccepted)
-        if others > order.heldOthers || target.row.startPosition > 1 {
-            return "writes have already left the queue of '\(target.region)'"
-        }
-        return isTargetRestored ? "the target's store was restored, and lacks the writes after its backup" : nil
+        if isTargetRestored { return "the target's store was restored, and lacks the writes after its backup" }
+        let hasLeft = others > order.heldOthers || target.row.startPosition > 1
+        return hasLeft ? "writes have already left the queue of '\(target.region)'" : nil
     }
 
     /// The plan's digest, and whether an earlier run has begun to apply a plan for the same entries.

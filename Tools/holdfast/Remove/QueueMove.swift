@@ -86,9 +86,10 @@ final class QueueMove {
     }
 
     /// Marks the target if the source's queue has lost writes, because the moved ones are then incomplete.
+    ///
+    /// Repeating the mark extends it to the entries that have arrived since.
     private func carryResyncMark() async throws(HoldfastError) {
-        guard try await from.hasLostWrites(plan.source.region), try await !to.hasLostWrites(plan.target.region)
-        else { return }
+        guard try await from.hasLostWrites(plan.source.region) else { return }
         do throws(HoldfastError) {
             try await to.execute(.markResync(plan.target.region))
         } catch {

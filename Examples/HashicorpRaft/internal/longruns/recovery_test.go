@@ -65,7 +65,7 @@ func TestARegionShipsItsOutboxAfterALostQuorum(t *testing.T) {
 	if !survivor.Queue().NeedsResync {
 		t.Fatal("the rollback has not marked the outbox")
 	}
-	survivor.Call(`clear-resync {"region":"controller"}`, nil)
+	survivor.Call(`clear-resync {"region":"controller","force":true}`, nil)
 	d.Cut(nil)
 	successor.OnLeader("POST", "/resync", "", nil)
 	readmitAfterCopy(d, old, successor)

@@ -1,7 +1,9 @@
 public import Holdfast
+private import HoldfastBytes
 private import HoldfastPlatform
 internal import HoldfastTextFormats
 public import RegionFailover
+internal import ReplayFormat
 internal import ReplayStore
 
 extension LeadKeeper {
@@ -32,7 +34,7 @@ extension LeadKeeper {
             logger: replica.options.logger,
             waitsForBacklog: true,
             issuer: nil,
-            mayAsk: { try replica.canCommit(for: region) },
+            prepare: { try replica.canCommit(for: region) && replica.identify(&$0) },
             ask: ask,
             isDrained: replica.isDrained
         )
@@ -71,6 +73,17 @@ extension Replica {
                     + "'\(region)', so it requests no lease. Correct the keeper's region, and restart the member."
             )
         }
+        return true
+    }
+
+    /// Adds this outbox's identity to a request; returns false if that is not final yet, as just after a rollback.
+    fileprivate func identify(_ request: inout LeaseRequest) -> Bool {
+        let state = stateMachine.holder.published
+        guard state.applied.version >= FailoverCommand.numberingVersion else { return true }
+        guard state.firstSessionIndex != nil, let nonce = state.applied.numbering?.nonce else { return false }
+        // Some JSON decoders round numbers from 2^53 on.
+        let cluster = stateMachine.cluster
+        request.outbox = OutboxIdentity(cluster: XXH3.hash64(cluster.span) % (1 << 53), nonce: nonce % (1 << 53))
         return true
     }
 

@@ -26,8 +26,8 @@ extension Replica {
             (copy) throws(HoldfastError) in try file.copyStore(from: path, to: copy)
         }
         guard isInstalled else {
-            let lacksChanges = file.manifest.index < stateMachine.holder.published.lastChangeIndex
-            if engine.hasDeliveredCommand.withLock({ $0 }), lacksChanges {
+            let delivered = engine.lastDeliveredCommand.withLock { $0 }
+            if file.manifest.index < min(delivered, stateMachine.holder.published.lastChangeIndex) {
                 engine.mayHaveIgnoredRestore.withLock { $0 = true }
                 recordIgnored(file.manifest)
             }
@@ -67,10 +67,32 @@ extension Replica {
         return FailoverStateMachine.hasIgnoredRestore(at: stateMachine.directory.path)
     }
 
+    /// Marks the secondaries after each ignored restore, until the task is cancelled.
+    ///
+    /// They keep the writes that the application has undone, so none of them may take over.
+    func markAfterIgnoredRestores() async {
+        guard case .callbacks(let engine) = source else { return }
+        let session = ReplicaSession(self)
+        while (try? await clock.source.coarse.sleep(milliseconds: options.maintenanceMilliseconds)) != nil {
+            guard engine.mayHaveIgnoredRestore.withLock({ $0 }), stateMachine.directory.hasPendingMarks,
+                let machine = stateMachine.machine
+            else { continue }
+            do throws(HoldfastError) {
+                for region in machine.configuration.regions where region != machine.actingPrimary {
+                    _ = try await session.execute(.markResync(region))
+                }
+            } catch {
+                // A write-ahead log refuses marks, because it compares the databases itself.
+                guard error.code == .illegalTransition else { continue }
+            }
+            stateMachine.directory.clearPendingMarks()
+        }
+    }
+
     private func recordIgnored(_ manifest: SnapshotManifest) {
         stateMachine.directory.markIgnoredRestore(of: manifest.index, applied: stateMachine.applied.index)
         options.logger.warning(
-            "An older snapshot was ignored; to roll back to it, restore the result of copyForRollback",
+            "An older snapshot was ignored, so the secondaries need a resync; roll back with copyForRollback",
             metadata: ["holdfast.index": "\(manifest.index)", "holdfast.applied": "\(stateMachine.applied.index)"]
         )
     }

@@ -70,6 +70,7 @@ extension Replica {
                 try await checkForOnlyMember(engine, isIdle: isIdle)
                 engine.storeKnownMembers()
             }
+            follower?.storeLastReport()
             if !isIdle { rounds.liveBytes = try await stateMachine.store.pageBytes().live }
             stored.space = space(liveBytes: rounds.liveBytes)
             return stored

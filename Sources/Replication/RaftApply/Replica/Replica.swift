@@ -168,7 +168,7 @@ public final class Replica: Sendable {
         self.init(
             stateMachine: stateMachine,
             engine: log,
-            source: .log(LogFollower.State(log, transport: transport, applied: stateMachine.applied.index)),
+            source: .log(LogFollower.State(log, transport: transport, stateMachine)),
             options: options,
             whileLeading: whileLeading,
             time: time
@@ -227,6 +227,12 @@ public final class Replica: Sendable {
                     return nil
                 }
             }
+            if isPlug {
+                group.addTask(executorPreference: executor) {
+                    await self.markAfterIgnoredRestores()
+                    return nil
+                }
+            }
             var failure: HoldfastError?
             for await error in group {
                 failure = failure ?? error
@@ -237,6 +243,7 @@ public final class Replica: Sendable {
         proposals.end(with: failure)
         applied.end()
         _ = try? await stateMachine.sync()
+        follower?.storeLastReport()
         guard let failure else { return }
         gauges.report(.stopped, failure.code != .closed)
         await follower?.reportConfirmedLoss()

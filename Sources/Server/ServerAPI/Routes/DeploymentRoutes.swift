@@ -99,10 +99,15 @@ extension Route {
             "/clear-resync",
             role: .operate,
             summary: "Records that a region has received its missing writes by other means.",
-            parameters: [.region, .epoch],
+            parameters: [
+                .region, Parameter("force", .flag, "Clears the mark although earlier entries are still queued."),
+                .epoch,
+            ],
             returns: .json(.events)
         ) { api, request in
-            api.response(try await api.perform(.clearResync(try request.query.region()), request).events)
+            let query = request.query
+            let command = FailoverCommand.clearResync(try query.region(), force: try query.flag("force"))
+            return api.response(try await api.perform(command, request).events)
         },
     ]
 }

@@ -363,8 +363,8 @@ extension ClusterStatus {
         Problem(
             .needsResync,
             text:
-                "Writes for \(region.region) are missing, so replay alone cannot bring it up to date. Copy the data "
-                + "by other means, then:",
+                "Writes for \(region.region) are missing, so replay alone cannot bring it up to date. Let it "
+                + "receive its queue, then copy the data to it, and then:",
             next: "curl -d '' \(shellQuoted(address + "/clear-resync?region=\(region.region)"))"
         )
     }

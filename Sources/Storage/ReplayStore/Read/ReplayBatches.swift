@@ -43,6 +43,8 @@ public struct ReplayBatch: Sendable {
     package struct Response: Sendable {
         /// Whether the region lacks ``ReplayBatch/confirmed``.
         package var isMissing = false
+        /// The highest epoch that the receiver has seen, if it says so.
+        package var epoch: UInt64?
         /// A hash of the URL that has responded; nil for another transport than HTTP.
         package var address: UInt64?
         /// Whether the region has given a receipt, which any other transport does by returning.

@@ -58,6 +58,17 @@ package final class AppendCall: Sendable {
         if case .frames(let frames) = content { frames } else { [] }
     }
 
+    /// The fingerprint of the write at `index`, which must have an identity.
+    func fingerprint(at index: Int) -> UInt32 {
+        if case .single(let single) = content { return single[0].fingerprint }
+        var rest = index
+        for frame in frames {
+            if rest < frame.count { return frame.entries.fingerprint(rest) }
+            rest -= frame.count
+        }
+        preconditionFailure("an append of \(writes.count) writes has none at index \(index)")
+    }
+
     /// The uncompressed size of the writes in bytes, multiplied by the number of regions.
     var bytes: Int { writes.rawBytes * regions.count }
 

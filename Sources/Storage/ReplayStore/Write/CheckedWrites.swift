@@ -15,6 +15,11 @@ struct CheckedWrites: Sendable {
 
         var lastSequence: UInt64 { firstSequence + UInt64(count - 1) }
 
+        /// The number of the write at `index` among the append's writes.
+        func number(at index: Int) -> SeenRanges.Number {
+            SeenRanges.Number(incarnation: incarnation, sequence: firstSequence + UInt64(index - firstIndex))
+        }
+
         /// Creates a run of `count` writes that begins with `write`, which is at `index` among the append's writes.
         init(_ write: OutstandingWrite, at index: Int = 0, count: Int = 1) {
             (origin, incarnation, firstSequence) = (write.origin, write.incarnation, write.sequence)

@@ -117,6 +117,8 @@ struct HeadEntries {
 final class DeduplicationState {
     let origin: RegionID
     var ranges: SeenRanges
+    /// Whether a caller numbers the origin's writes, and so may use a number again by mistake.
+    let needsFingerprints: Bool
     /// The highest incarnation for which a call consisting only of duplicates has been logged; nil for none.
     private var reportedIncarnation: UInt64?
     /// The encoded key of the last stored sequence range, cached because most transactions extend the same range.
@@ -125,6 +127,7 @@ final class DeduplicationState {
     init(_ origin: RegionID, _ ranges: SeenRanges) {
         self.origin = origin
         self.ranges = ranges
+        needsFingerprints = AssignedOrigin(of: origin) == nil
     }
 
     /// The key in the table `seen` of the range that begins at `number`.

@@ -32,6 +32,7 @@ package struct SeenRanges: Sendable {
         var incarnation: UInt64
         var first: UInt64
         var last: UInt64
+        var ends = SeenRow.Fingerprints()
         /// Whether the table `seen` has a row whose key is this range's incarnation and first sequence.
         var isStored = false
         /// Whether the range's row must be written, because it is missing or out of date.
@@ -62,20 +63,20 @@ package struct SeenRanges: Sendable {
     /// The rows to write or delete, as ``forEachChange(_:)`` passes them.
     package var changes: [(number: Number, last: UInt64?)] {
         var changes: [(number: Number, last: UInt64?)] = []
-        forEachChange { changes.append(($0, $1)) }
+        forEachChange { number, last, _ in changes.append((number, last)) }
         return changes
     }
 
-    /// Calls `body` with each row to write or delete: a range's first number, and its last sequence, or nil if the
-    /// range was removed.
+    /// Calls `body` with each row to write or delete: a range's first number, its last sequence, or nil if the
+    /// range was removed, and its fingerprints.
     ///
     /// Removed ranges come first.
     func forEachChange<Failure: Error>(
-        _ body: (_ number: Number, _ last: UInt64?) throws(Failure) -> Void
+        _ body: (_ number: Number, _ last: UInt64?, _ ends: SeenRow.Fingerprints) throws(Failure) -> Void
     ) throws(Failure) {
-        for index in gone.indices { try body(gone[index], nil) }
+        for index in gone.indices { try body(gone[index], nil, SeenRow.Fingerprints()) }
         for index in changedIndices where ranges[index].isChanged {
-            try body(ranges[index].number, ranges[index].last)
+            try body(ranges[index].number, ranges[index].last, ranges[index].ends)
         }
     }
 
@@ -98,9 +99,9 @@ package struct SeenRanges: Sendable {
     }
 
     /// Adds a range that was read from the table `seen`; ranges must be loaded in key order.
-    package mutating func load(incarnation: UInt64, first: UInt64, last: UInt64) {
+    package mutating func load(incarnation: UInt64, first: UInt64, last: UInt64, ends: SeenRow.Fingerprints = .init()) {
         if ranges.last?.incarnation != incarnation { incarnations += 1 }
-        ranges.append(Range(incarnation: incarnation, first: first, last: last, isStored: true))
+        ranges.append(Range(incarnation: incarnation, first: first, last: last, ends: ends, isStored: true))
     }
 
     /// The highest incarnation and sequence that was accepted; nil if there is none.
@@ -133,6 +134,29 @@ package struct SeenRanges: Sendable {
         guard index > 0 else { return false }
         let range = ranges[index - 1]
         return range.incarnation == number.incarnation && number.sequence <= range.last
+    }
+
+    /// The fingerprint of an accepted write; nil unless it is at an end of its range, and was recorded.
+    func fingerprint(of number: Number) -> UInt32? {
+        guard let index = indexOfRange(withEnd: number) else { return nil }
+        let range = ranges[index]
+        let fingerprint = number.sequence == range.first ? range.ends.first : range.ends.last
+        return fingerprint == 0 ? nil : fingerprint
+    }
+
+    /// Records the fingerprint of a write that has just been accepted; it is computed only for an end of a range.
+    mutating func setFingerprint(of number: Number, _ compute: @autoclosure () -> UInt32) {
+        guard let index = indexOfRange(withEnd: number) else { return }
+        let fingerprint = compute()
+        if number.sequence == ranges[index].first { ranges[index].ends.first = fingerprint }
+        if number.sequence == ranges[index].last { ranges[index].ends.last = fingerprint }
+    }
+
+    /// The index of the range that begins or ends with `number`.
+    private func indexOfRange(withEnd number: Number) -> Int? {
+        let index = indexAfter(number) - 1
+        guard index >= 0, ranges[index].incarnation == number.incarnation else { return nil }
+        return number.sequence == ranges[index].first || number.sequence == ranges[index].last ? index : nil
     }
 
     /// Whether the identity is at or below the floor and in no range, so that it may or may not have been accepted.
@@ -170,14 +194,17 @@ package struct SeenRanges: Sendable {
         switch (joinsBefore, joinsAfter) {
         case (true, true):
             ranges[index - 1].last = ranges[index].last
+            ranges[index - 1].ends.last = ranges[index].ends.last
             markDeleted(ranges.remove(at: index))
             markDirty(at: index - 1)
         case (true, false):
             ranges[index - 1].last = last
+            ranges[index - 1].ends.last = 0
             markDirty(at: index - 1)
         case (false, true):
             markDeleted(ranges[index])
             ranges[index].first = first
+            ranges[index].ends.first = 0
             ranges[index].isStored = false
             markDirty(at: index)
         case (false, false):

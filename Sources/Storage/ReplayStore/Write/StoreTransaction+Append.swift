@@ -113,6 +113,7 @@ extension StoreTransaction {
             accepted += 1
             bytes += call.writes.rawBytes
         }
+        recordFingerprints(of: singles.writes.suffix(accepted), in: queue)
         swap(&singles, &queue.singles)
         if accepted > 0 {
             queue.tally.accept(accepted, bytes: bytes)
@@ -258,7 +259,7 @@ extension StoreTransaction {
                 let identity = WriteIdentity(origin: run.origin, incarnation: run.incarnation, sequence: sequence)
                 if call.duplicateRule != .identity {
                     repeated = repeated ?? SuspectedDuplicates(call)
-                    repeated?.add(identity, at: index, isForgotten: !isSeen)
+                    repeated?.add(identity, at: index, isForgotten: !isSeen, fingerprint: seen.fingerprint(of: number))
                 } else if !isSeen {
                     throw .belowFloor(queue.region, identity, index, floor: seen.floor)
                 }
@@ -346,7 +347,8 @@ extension StoreTransaction {
                 try SeenRow.range(key, value, in: table)
             }
             guard let range, range.origin == origin else { return false }
-            seen.load(incarnation: range.incarnation, first: range.first, last: range.last)
+            let ends = SeenRow.Fingerprints(ofRow: value)
+            seen.load(incarnation: range.incarnation, first: range.first, last: range.last, ends: ends)
             return true
         }
         return queue.load(seen, of: origin)
@@ -364,12 +366,12 @@ extension StoreTransaction {
             var start = run.firstIndex
             let end = run.firstIndex + run.count
             func recordSeen(upTo stop: Int) {
-                guard stop > start else { return }
-                seen?.ranges.insert(
-                    incarnation: run.incarnation,
-                    first: run.firstSequence + UInt64(start - run.firstIndex),
-                    last: run.firstSequence + UInt64(stop - run.firstIndex - 1)
-                )
+                guard stop > start, let seen else { return }
+                let (first, last) = (run.number(at: start), run.number(at: stop - 1))
+                seen.ranges.insert(incarnation: run.incarnation, first: first.sequence, last: last.sequence)
+                guard seen.needsFingerprints, hasDeliveryRules else { return }
+                seen.ranges.setFingerprint(of: first, call.fingerprint(at: start))
+                if last != first { seen.ranges.setFingerprint(of: last, call.fingerprint(at: stop - 1)) }
             }
             while nextDuplicate < duplicates.count, duplicates[nextDuplicate] < end {
                 if duplicates[nextDuplicate] >= start {
@@ -384,6 +386,15 @@ extension StoreTransaction {
         for run in runs where run.origin != trimmed {
             admission.queue.seen(of: run.origin)?.ranges.trim()
             trimmed = run.origin
+        }
+    }
+
+    /// Records the fingerprints of those accepted writes that are at an end of their range.
+    private func recordFingerprints(of writes: ArraySlice<OutstandingWrite>, in queue: QueueState) {
+        for index in writes.indices {
+            guard let seen = queue.seen(of: writes[index].origin), seen.needsFingerprints else { continue }
+            let number = SeenRanges.Number(incarnation: writes[index].incarnation, sequence: writes[index].sequence)
+            seen.ranges.setFingerprint(of: number, writes[index].fingerprint)
         }
     }
 
@@ -404,9 +415,10 @@ extension StoreTransaction {
         in table: Table
     ) throws(HoldfastError) {
         guard ranges.hasChanges else { return }
-        try ranges.forEachChange { (number, last) throws(HoldfastError) in
+        try ranges.forEachChange { (number, last, ends) throws(HoldfastError) in
             if let last {
-                try put(SeenRow.last(last), key: seen.key(of: number), in: table)
+                if ends != SeenRow.Fingerprints() { requireDeliveryFeature() }
+                try put(SeenRow.last(last, ends), key: seen.key(of: number), in: table)
             } else {
                 try delete(seen.key(of: number), in: table)
             }

@@ -48,7 +48,7 @@ extension StoreTransaction {
             queues.append(queue)
             guard oversized > 0 else { continue }
             try record(UnqueuedWrites(region, count: UInt64(oversized), at: index, reason: .tooLarge))
-            _ = try markResync(queue, now: now)
+            _ = try markResyncAtEnd(region, now: now)
         }
         guard !queues.isEmpty, oversized < writes.count else { return }
         queues.sort { $0.row.number < $1.row.number }

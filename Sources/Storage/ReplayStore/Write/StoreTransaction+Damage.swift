@@ -88,7 +88,7 @@ extension StoreTransaction {
         try put(lost.encoded(), key: key, in: .lost)
         queue.tally.lost.append(StoreMetrics.Tally.Lost(first: first, last: last, entries: count, reason: reason))
         FaultPoint.reach(.quarantine)
-        return try markResync(queue, now: now)
+        return try markResync(queue, hole: positions.upperBound + 1, now: now)
     }
 
     /// Recomputes a queue's byte counts after damage, because the sizes in a damaged block cannot be trusted.

@@ -30,7 +30,7 @@ extension StoreTransaction {
         markDirty(queue)
     }
 
-    private func deliveries(of queue: QueueState) throws(HoldfastError) -> DeliveryRecord {
+    func deliveries(of queue: QueueState) throws(HoldfastError) -> DeliveryRecord {
         if let known = queue.deliveries { return known }
         let record = try deliveries(to: queue.region)
         queue.deliveries = record

@@ -120,7 +120,7 @@ extension StoreTransaction {
         try recordDropped(before.headPosition...(queue.row.headPosition - 1), lost, of: queue)
         queue.tally.dropped += dropped
         FaultPoint.reach(reason == .expired ? .expire : .drop)
-        if marksResync { events += try markResync(queue, now: now) }
+        if marksResync { events += try markResync(queue, hole: queue.row.headPosition, now: now) }
         return events
     }
 
@@ -153,32 +153,5 @@ extension StoreTransaction {
         }
         let key = Key.lost(queue.region, queue: queue.row.number, first: first, last: positions.upperBound)
         try put(row.encoded(), key: key, in: .lost)
-    }
-
-    /// Flags a region as needing a resync, because replay alone can no longer bring it up to date.
-    ///
-    /// Records and returns a `resyncNeeded` event, unless the flag was already set.
-    mutating func markResync(_ queue: QueueState, now: Timestamp) throws(HoldfastError) -> [FailoverEvent] {
-        try clearMoveAsResyncCause(of: queue)
-        guard !queue.row.needsResync else { return [] }
-        queue.row.needsResync = true
-        markDirty(queue)
-        return try record(.resyncNeeded, of: queue.region, now: now)
-    }
-
-    /// Marks a region because a move has taken entries of its queue, unless it is marked already.
-    mutating func markResyncAfterMove(_ queue: QueueState, now: Timestamp) throws(HoldfastError) {
-        guard !queue.row.needsResync else { return }
-        _ = try markResync(queue, now: now)
-        core.history.retained.markedByMove.insert(queue.row.number)
-        core.running.retainedChangesAreDirty = true
-    }
-
-    /// Records that a move is no longer the only cause of a queue's mark.
-    mutating func clearMoveAsResyncCause(of queue: QueueState) throws(HoldfastError) {
-        guard core.history.retained.markedByMove.remove(queue.row.number) != nil else { return }
-        // The end of the transaction writes the row again, unless it would be empty.
-        try delete(RetainedChanges.markedByMoveKey, in: .superblock)
-        core.running.retainedChangesAreDirty = true
     }
 }

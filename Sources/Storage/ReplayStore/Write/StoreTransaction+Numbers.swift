@@ -1,4 +1,5 @@
 private import HoldfastBytes
+private import HoldfastPlatform
 package import RegionFailover
 internal import ReplayFormat
 
@@ -35,7 +36,10 @@ extension StoreTransaction {
         guard let oldest = queues.min(by: { $0.row.number < $1.row.number }) else {
             preconditionFailure("an append without a region was not refused")
         }
-        let origin = oldest.ownOrigin ?? AssignedOrigin.queue.origin(in: storeID, oldest.row.number)
+        let origin =
+            if let known = oldest.ownOrigin { known } else {
+                AssignedOrigin.queue.origin(in: try copyID(), oldest.row.number)
+            }
         oldest.ownOrigin = origin
         let last = try lastNumber(of: origin, in: queues, before: writes.count)
         // The store cannot tell whether it was rolled back to a snapshot or a copy while it was closed, in which case
@@ -49,6 +53,13 @@ extension StoreTransaction {
             sequence: max(last.sequence + 1, start)
         )
         return NewWrite.numbered(writes, from: first)
+    }
+
+    /// The store's UUID, changed so that it differs between copies of the store.
+    private func copyID() throws(HoldfastError) -> StoreID {
+        let birth = try system { () throws(SystemError) in try FileSystem.birth(of: core.space.files.directory) }
+        let bytes = [UInt8](bigEndian: birth.inode) + [UInt8](bigEndian: birth.nanoseconds)
+        return StoreID(high: storeID.high, low: storeID.low ^ XXH3.hash64(bytes.span))
     }
 
     /// The first of `count` consecutive identities for writes that an application has committed to a replicated log.

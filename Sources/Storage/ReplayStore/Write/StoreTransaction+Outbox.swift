@@ -119,8 +119,8 @@ extension HoldfastError {
         var error = Self(
             code: .identityConflict,
             text: "A new write of region '\(write.origin)' has sequence \(write.sequence) of incarnation "
-                + "\(write.incarnation), which an earlier write already used: the region's database was restored to an "
-                + "older state. \(ErrorText.nothingQueued). The write stays in the outbox until the relay has "
+                + "\(write.incarnation), which an earlier write may have used: the region's database or this store was "
+                + "restored. \(ErrorText.nothingQueued). The write stays in the outbox until the relay has "
                 + "renumbered it.",
             region: write.origin
         )

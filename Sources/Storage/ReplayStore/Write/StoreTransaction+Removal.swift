@@ -67,7 +67,7 @@ extension StoreTransaction {
         markDirty(queue)
         // A move also drops the writes that its target has replaced.
         if marksSource, count > 0, intent.action == .move || !intent.target.isEmpty {
-            try markResyncAfterMove(queue, now: now)
+            try markResyncAfterMove(queue, before: (step.positions.last?.upperBound ?? 0) + 1, now: now)
         }
         _ = try recordReplayedIfEmpty(queue, now: now)
         FaultPoint.reach(.removal)

@@ -5,7 +5,7 @@ internal import ReplayFormat
 package enum DuplicateRule: Sendable {
     /// Always, as in command version 1.
     case identity
-    /// Unless it differs from the undelivered write with its identity.
+    /// Unless it differs from the undelivered write with its identity, or from that write's fingerprint.
     case comparedIfHeld
     /// Only if it equals the undelivered write with its identity. A move needs this, because it then deletes its copy.
     case held
@@ -27,6 +27,8 @@ struct SuspectedDuplicates {
         let identity: WriteIdentity
         /// Whether the identity is older than the deduplication window.
         let isForgotten: Bool
+        /// The fingerprint of the original, if the queue has one.
+        let fingerprint: UInt32?
         /// The queued entry or dead letter with the same identity; nil until it is found.
         fileprivate(set) var match: Match?
     }
@@ -51,8 +53,8 @@ struct SuspectedDuplicates {
         }
     }
 
-    mutating func add(_ identity: WriteIdentity, at index: Int, isForgotten: Bool) {
-        writes.append(Write(index: index, identity: identity, isForgotten: isForgotten))
+    mutating func add(_ identity: WriteIdentity, at index: Int, isForgotten: Bool, fingerprint: UInt32?) {
+        writes.append(Write(index: index, identity: identity, isForgotten: isForgotten, fingerprint: fingerprint))
         unmatchedCount += 1
     }
 
@@ -119,8 +121,8 @@ struct SuspectedDuplicates {
 extension SuspectedDuplicates {
     /// Returns the error for the first write that cannot be accepted as a duplicate; nil if there is none.
     ///
-    /// A write is a conflict if it differs from the undelivered write with its identity. It is undecidable, and also
-    /// rejected, if its identity is older than the deduplication window and no undelivered write has it.
+    /// A write is a conflict if it differs from the undelivered write with its identity, or from the fingerprint of one
+    /// that has left. It is undecidable, and also rejected, if its identity is older than the deduplication window and no undelivered write has it.
     func refusal(by queue: QueueState) -> HoldfastError? {
         for write in writes {
             if let match = write.match {
@@ -140,6 +142,8 @@ extension SuspectedDuplicates {
                         + "'\(write.identity.origin)' before and no longer holds it, so it cannot compare the two.",
                     region: queue.region
                 )
+            } else if let known = write.fingerprint, known != call.fingerprint(at: write.index) {
+                return .conflict(queue.region, write)
             }
         }
         return nil
@@ -169,6 +173,23 @@ extension HoldfastError {
         error.index = index
         error.identity = identity
         error.floor = floor
+        return error
+    }
+
+    /// The error for a write that differs from the one with the same identity that has left the queue.
+    fileprivate static func conflict(_ region: RegionID, _ write: SuspectedDuplicates.Write) -> Self {
+        let identity = write.identity
+        var error = Self(
+            code: .identityConflict,
+            text:
+                "\("Write \(write.index), ", as: .place)sequence \(identity.sequence) of '\(identity.origin)', "
+                + "incarnation \(identity.incarnation), is not the write that region '\(region)' has accepted under this "
+                + "identity before. \(ErrorText.nothingQueued). If the writer's counter has started again or gone "
+                + "back, raise its incarnation, and append all writes since then again.",
+            region: region
+        )
+        error.index = write.index
+        error.identity = identity
         return error
     }
 

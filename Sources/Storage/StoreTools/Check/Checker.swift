@@ -230,7 +230,7 @@ struct Checker {
                 positions: range.first...range.last,
                 severity: .warning,
                 action:
-                    "Copy the data to the region by other means, then run "
+                    "Let the region receive its queue, then copy the data to it, and then run "
                     + "'holdfast region clear-resync STORE --region \(region)'."
             )
         }

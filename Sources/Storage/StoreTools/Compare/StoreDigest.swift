@@ -112,9 +112,11 @@ extension StoreView {
     fileprivate func digest(of region: RegionID, _ row: RegionRow) throws(HoldfastError) -> Hash128 {
         var sum = Sum()
         sum.addRow(.region, Key.region(region), row.logicalFields)
-        for (kind, table) in [(ItemKind.seen, Table.seen(row.number)), (.dead, .dead(row.number))] {
-            try forEachRow(of: table) { key, fields in sum.addRow(kind, key, fields) }
+        // The fingerprints of a range are left out, because earlier releases and a recovery keep none.
+        try forEachRow(of: .seen(row.number)) { key, fields in
+            sum.addRow(.seen, key, key.first == UInt8(ascii: "r") ? Array(fields.prefix(8)) : fields)
         }
+        try forEachRow(of: .dead(row.number)) { key, fields in sum.addRow(.dead, key, fields) }
         let prefix = Key.lostPrefix(region, queue: row.number)
         try scan(.lost, from: prefix) { (key, value) throws(HoldfastError) in
             guard key.starts(with: prefix) else { return false }

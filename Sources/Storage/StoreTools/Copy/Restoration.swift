@@ -1,3 +1,4 @@
+private import HoldfastBytes
 private import HoldfastPlatform
 internal import RegionFailover
 package import ReplayFormat
@@ -20,14 +21,49 @@ package struct Restoration: Sendable, Hashable {
     private let identity: StoreID
     /// If set, the new store's epoch exceeds both this value and the source's epoch; nil keeps the source's epoch.
     private let epochSeen: UInt64?
+    private let isEpochUnknown: Bool
+    /// Whether the original store may have accepted writes after the source was copied, as is true of any backup.
+    private let mayLackWrites: Bool
+    /// When the restore began; nil for a rollback, whose result must not depend on a clock.
+    private let time: Timestamp?
+    /// Whether the new store may have rows that need ``Superblock/deliveryFeature``.
+    private let hasDeliveryRules: Bool
     /// The replicated log of which the restored store becomes the first replica; nil to restore a local store.
     package var log: Log?
-    /// Whether the original store may have accepted writes after the source was copied, as is true of any backup.
-    package var mayLackWrites = true
     /// How many positions each queue skips, as ``PositionShift`` describes; nil keeps the positions.
-    package var positionGap: UInt64?
+    let positionGap: UInt64?
 
-    package init(_ identity: StoreID, epochSeen: UInt64?) { (self.identity, self.epochSeen) = (identity, epochSeen) }
+    /// Describes the restore of a copy, or the migration of a store that has every acknowledged write.
+    ///
+    /// `epochSeen`: The highest epoch that any region has seen. For a copy, nil stands for one that is unknown. The time
+    /// in milliseconds then takes its place, because no deployment changes its primary that often.
+    package init(_ identity: StoreID, epochSeen: UInt64?, mayLackWrites: Bool) {
+        let now = System.wallMilliseconds
+        self.identity = identity
+        self.epochSeen = epochSeen ?? (mayLackWrites ? UInt64(max(0, now)) : nil)
+        self.mayLackWrites = mayLackWrites
+        isEpochUnknown = epochSeen == nil && mayLackWrites
+        time = Timestamp(milliseconds: now)
+        hasDeliveryRules = true
+        positionGap = mayLackWrites ? Self.positionGap(seed: [UInt8](bigEndian: identity.low)) : nil
+    }
+
+    /// Describes the rollback of plugs, which depends only on its arguments; `seed` identifies the snapshot.
+    package init(rollingBack identity: StoreID, to log: Log, epochSeen: UInt64, seed: [UInt8], hasDeliveryRules: Bool) {
+        self.identity = identity
+        self.log = log
+        self.epochSeen = epochSeen
+        self.hasDeliveryRules = hasDeliveryRules
+        mayLackWrites = true
+        isEpochUnknown = false
+        time = nil
+        positionGap = Self.positionGap(seed: seed + [UInt8](bigEndian: epochSeen))
+    }
+
+    /// The positions that were assigned after the copy are unknown, so this is more than any queue can have used.
+    ///
+    /// The hash gives different restores different ranges. After a thousand of them, positions are still below 2^53.
+    private static func positionGap(seed: [UInt8]) -> UInt64 { (1 << 40) + XXH3.hash64(seed.span) % (1 << 42) }
 
     /// The failover state of the new store, given that of the source.
     private func failoverState(from source: FailoverMachine.Snapshot) throws(HoldfastError) -> FailoverMachine.Snapshot
@@ -41,7 +77,10 @@ package struct Restoration: Sendable, Hashable {
         machine.epoch = highest + 1
         // A later epoch means that the source's roles are out of date. So is a change that was pending in it, which
         // would otherwise complete by itself and promote a region.
-        if epochSeen > source.epoch { (machine.leases.awaitsPrimary, machine.leases.closing) = (true, nil) }
+        if epochSeen > source.epoch || isEpochUnknown {
+            machine.leases.awaitsPrimary = true
+            machine.leases.closing = nil
+        }
         return machine
     }
 
@@ -62,6 +101,11 @@ package struct Restoration: Sendable, Hashable {
         // The index belongs to the source's log.
         superblock.processedIndex = 0
         if let source = try view.deployment() { superblock.setFeatures(for: try failoverState(from: source).leases) }
+        if mayLackWrites, hasDeliveryRules { superblock.incompatibleFeatures |= Superblock.deliveryFeature }
+        if mayLackWrites, !superblock.hasWAL, let time {
+            superblock.outbox = superblock.outbox ?? OutboxRecord()
+            superblock.outbox?.restoredAt = time
+        }
         if let log {
             superblock.mode = .replicated(cluster: log.cluster)
             superblock.clock = log.clock
@@ -99,12 +143,27 @@ package struct Restoration: Sendable, Hashable {
         } else if mayLackWrites {
             // Every region may lack the later writes, except the primary that made them, if that is known.
             let primary = machine.leases.awaitsPrimary ? nil : machine.regions.first(where: \.role.isActingPrimary)
-            for (region, var row) in try view.regionRows() where region != primary?.region {
-                row.needsResync = true
+            for (region, var row) in try view.regionRows() {
+                if region != primary?.region { row.needsResync = true }
                 rows.append((.regions, Key.region(region), row.encoded()))
+                guard hasDeliveryRules else { continue }
+                let record = try view.deliveries(to: region).restored(for: row)
+                rows.append((.controller, Key.deliveries(region), record.encoded()))
             }
         }
         return rows
+    }
+}
+
+extension DeliveryRecord {
+    /// The record for a restored queue, whose `row` has the new positions and the mark.
+    fileprivate func restored(for row: RegionRow) -> Self {
+        var record = self
+        record.failure = nil
+        // Any later write may have overtaken the dead letters.
+        record.overtakenThrough = row.counters.dead > 0 ? row.nextPosition : nil
+        record.hole = row.needsResync ? row.nextPosition : nil
+        return record
     }
 }
 

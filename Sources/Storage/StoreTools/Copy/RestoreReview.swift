@@ -30,11 +30,13 @@ package struct RestoreReview: Sendable {
                     + "\(epochSeen). Nothing was changed. Correct --epoch, or make a backup of the source and restore that."
             )
         }
-        awaitsPrimary = !hasWAL && (machine.leases.awaitsPrimary || epochSeen ?? 0 > machine.epoch)
-        if mayLackWrites, hasWAL {
-            discardedEntries = queues.reduce(0) { $0 &+ $1.entries }
+        let isOutdated = epochSeen.map { $0 > machine.epoch } ?? mayLackWrites
+        awaitsPrimary = !hasWAL && (machine.leases.awaitsPrimary || isOutdated)
+        if let wal = try view.wal(), mayLackWrites || wal.isStale {
+            let entries = queues.reduce(0) { $0 &+ $1.entries }
+            if mayLackWrites { discardedEntries = entries }
             warnings.append(
-                "The write-ahead log is reset when the new store starts. That discards its \(discardedEntries) queued "
+                "The write-ahead log is reset when the new store starts. That discards its \(entries) queued "
                     + "entries, and every database that is behind then needs a resynchronisation."
             )
         } else if mayLackWrites {
@@ -43,13 +45,7 @@ package struct RestoreReview: Sendable {
                     + "Entries that have left their queues since are sent again."
             )
         }
-        if mayLackWrites, epochSeen == nil {
-            warnings.append(
-                "Without --epoch, the new store keeps epoch \(machine.epoch) and its primary. That is safe only if the "
-                    + "primary has not changed since."
-            )
-        }
-        if mayLackWrites || isReplica {
+        if mayLackWrites || isReplica || !toReplicas {
             warnings.append(
                 "Nothing stops \(isReplica ? "the previous replicas" : "the original store") from accepting writes and "
                     + "granting leases. Shut that deployment down for good before you start this one."

@@ -30,15 +30,15 @@ package enum StoreBackup {
     /// The source may belong to a replica. On return, the new store has passed a full check and is durable. The backup
     /// is not changed.
     ///
-    /// Writes that were appended after the backup are missing from it, so every region except the acting primary is
-    /// marked as needing a resynchronisation. Stores that use write-ahead replication are exempt, because each database
-    /// reports its own log position.
+    /// Writes that were appended after the backup are missing from it, so the regions are marked as needing a
+    /// resynchronisation, and the queues get new positions. Stores that use write-ahead replication mark no region,
+    /// because each database reports its own log position.
     ///
-    /// `epochSeen`: The greatest epoch that any region or receiver has seen. The new store gets a greater one. If this
-    /// is nil, the store keeps the backup's epoch. If it is above the backup's, the primary is marked too, and the
-    /// store grants no lease until an operator has named the region with the newest data.
-    /// `mayLackWrites`: False if the source has every acknowledged write. Then no region is marked, and a write-ahead
-    /// log continues.
+    /// `epochSeen`: The greatest epoch that any region or receiver has seen. The new store gets a greater one. Unless
+    /// this is the backup's epoch, the primary is marked too, and the store grants no lease until an operator has named
+    /// the region with the newest data.
+    /// `mayLackWrites`: False if the source has every acknowledged write. Then no region is marked, the positions and a
+    /// write-ahead log continue, and so does the epoch without `epochSeen`.
     package static func restore(
         _ backup: String,
         to destination: String,
@@ -46,8 +46,7 @@ package enum StoreBackup {
         epochSeen: UInt64? = nil,
         mayLackWrites: Bool = true
     ) throws(HoldfastError) -> StoreCompact.Report {
-        var restoration = Restoration(identity, epochSeen: epochSeen)
-        restoration.mayLackWrites = mayLackWrites
+        let restoration = Restoration(identity, epochSeen: epochSeen, mayLackWrites: mayLackWrites)
         let report = try StoreCompact.copy(from: backup, to: destination, Rewriting(.restored(restoration)))
         FaultPoint.reach(.restore)
         return report

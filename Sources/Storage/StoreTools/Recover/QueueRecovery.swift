@@ -23,6 +23,8 @@ struct QueueRecovery {
     private var seen: IdentitySet
     private var queued = PositionSet()
     private var dead = PositionSet()
+    /// See ``DeliveryRecord/hole``; nil unless the recovery has lost writes that are newer than some which it has kept.
+    private(set) var hole: UInt64?
     /// The earlier positions of the writes that were also found at a later one.
     private var retried = PositionSet()
     /// The digest of the hash chain before each run of consecutive entries, with the run's first position.
@@ -54,7 +56,12 @@ struct QueueRecovery {
         if let identities = seen.count, identities < row.counters.accepted {
             result.forgotten = row.counters.accepted - identities
         }
-        if !result.lost.isEmpty || result.unaccounted > 0 || result.isAcknowledgedUnknown { row.needsResync = true }
+        if !result.lost.isEmpty || result.unaccounted > 0 || result.isAcknowledgedUnknown {
+            row.needsResync = true
+            let isKnown = result.unaccounted == 0 && !result.isAcknowledgedUnknown
+            let end = isKnown ? result.lost.map { $0.upperBound + 1 }.max() ?? 0 : row.nextPosition
+            hole = row.hasWrites(before: end) ? end : nil
+        }
         if recovery.areSharesExcessive { row.limits.sharePercent = nil }
         try loader.put(ledger.rows, of: LedgerOwner(region: region, queue: row.number))
         for (key, fields) in seen.rows { try loader.put(fields, key: key, in: .seen(row.number)) }

@@ -168,15 +168,17 @@ struct Recovery {
         let loader = try StoreLoader(destination, regions: queues, store: store)
         var superblock = rows.newSuperblock(store: store, now: now)
         var results: [StoreRecover.Region] = []
+        var holes: [RegionID: UInt64] = [:]
         for (region, number) in numbers.sorted(by: { $0.key < $1.key }) {
             var queue = QueueRecovery(region, queue: number, of: self, into: loader)
             try queue.write()
             results.append(queue.result)
+            holes[region] = queue.hole
             FaultPoint.reach(.recoverQueue)
         }
         // Keep the lost ranges of removed queues, including earlier queues of a region that now has a new one.
         for (owner, lost) in rows.lost where numbers[owner.region] != owner.queue { try loader.put(lost, of: owner) }
-        try writeController(snapshot, loader)
+        try writeController(snapshot, holes: holes, loader)
         for (number, bytes) in rows.dictionaries {
             for copy in 0..<DictionaryRow.copies {
                 try loader.put(bytes, key: DictionaryRow.key(number, copy: copy), in: .dictionaries)
@@ -239,10 +241,19 @@ struct Recovery {
         return numbers
     }
 
-    private func writeController(_ snapshot: FailoverMachine.Snapshot, _ loader: StoreLoader) throws(HoldfastError) {
+    private func writeController(_ snapshot: FailoverMachine.Snapshot, holes: [RegionID: UInt64], _ loader: StoreLoader)
+        throws(HoldfastError)
+    {
         var fields = rows.controller.filter { key, _ in
             guard let region = Key.queueRegion(key) else { return key.first == UInt8(ascii: "m") }
             return snapshot.configuration.regions.contains(region)
+        }
+        for (region, hole) in holes {
+            let salvaged = fields[Key.deliveries(region)].flatMap { fields in try? DeliveryRecord(decoding: fields.span)
+            }
+            var record = salvaged ?? DeliveryRecord()
+            record.addHole(before: hole)
+            fields[Key.deliveries(region)] = record.encoded()
         }
         for (key, value) in MachineRows.rows(snapshot) { fields[key] = value }
         let leases = ControllerRows.leases(snapshot.configuration.leaseMilliseconds, snapshot.leases)

@@ -63,6 +63,20 @@ extension Recorder {
         try await emptyQueues()
     }
 
+    /// Records what a store does when it learns that it, or an outbox, has gone back.
+    func recordLostData() async throws {
+        for nonce in [1, 1, 2] as [UInt64] { try await run(.identifyOutbox("eu", .init(cluster: 7, nonce: nonce))) }
+        try await run(.clearResync("eu", force: true))
+        var writes = newWrites(1)
+        try await append(writes, to: "eu")
+        for ahead in [0, 3] as [UInt64] { try await run(.recordEpochSeen((epoch ?? 0) + ahead)) }
+        try await run(.clearResync("us"))
+        try await run(.clearResync("eu"), refusedWith: .replayPending)
+        try await emptyQueues()
+        writes[0].value = [0]
+        try await append(writes, to: "eu", refusedWith: .identityConflict)
+    }
+
     /// Records the refusals of appends, whose outcomes contain the name of the limit.
     func recordLimits() async throws {
         try await append(newWrites(3), to: "eu")

@@ -6,6 +6,7 @@ try await recorder.commit(to: ["before-configuration"])
 try await recorder.recordVersions()
 try await recorder.recordQueues()
 try await recorder.recordDeliveries()
+try await recorder.recordLostData()
 try await recorder.recordLimits()
 try await recorder.recordOperations()
 // A member that installs the snapshot must continue this append's sequence.

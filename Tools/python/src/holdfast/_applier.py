@@ -33,6 +33,7 @@ class Commit(NamedTuple):
     new: int
     """The number of entries that were applied."""
     lacks_confirmed: bool
+    highest_epoch: int
 
 
 class Applier:
@@ -77,7 +78,7 @@ class Applier:
         suspects: list[Entry] = []
 
         def work(database: Database, application: Application) -> Commit:
-            _tables.lock(database, epoch)
+            highest_epoch = _tables.lock(database, epoch)
             lacks_confirmed = confirmed is not None and _tables.lacks(database, confirmed)
             claim = _tables.Claim(database, entries)
             if claim.new:
@@ -90,7 +91,7 @@ class Applier:
             if stream and entries:
                 _tables.advance_stream(database, stream, entries[-1].position)
             suspects[:] = claim.new
-            return Commit(len(claim.new), lacks_confirmed)
+            return Commit(len(claim.new), lacks_confirmed, highest_epoch)
 
         def write() -> Commit:
             outside = sys.exception()

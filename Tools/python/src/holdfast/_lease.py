@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple, Self
 
 from ._client import Client, Primary
-from ._errors import Error, NotPrimary, Rejected
+from ._errors import Error, NotPrimary, Rejected, Unavailable
 from ._leased_write import LeasedWrite
 from ._process import ForkBarrier, PerProcess, start_thread_safely
 from ._transport import Transport, target
@@ -196,9 +196,13 @@ class _Keeper:
         return min(self.response.again_seconds, 600) if self.response else 0.1
 
     def _renew(self, drained: int | None, sent: float) -> _Response | None:
-        path = target("/lead", region=self._region, process=self._process, drained=drained)
+        seen = self.response.primary.epoch if self.response else None
+        path = target("/lead", region=self._region, process=self._process, drained=drained, epochSeen=seen)
         try:
             response, sent = self._request_lease(path, sent)
+            if seen is not None and response.primary.epoch < seen:
+                message = f"The node is in epoch {response.primary.epoch}, but was in epoch {seen}, so it has lost data."
+                raise Unavailable(f"{message} Restore it with 'holdfast restore'.", "staleEpoch")
         except Exception as error:
             if isinstance(error, Error) and error.code == "timeout":
                 self._timeouts += 1

@@ -27,13 +27,14 @@ SELECT_ROWS = "SELECT kind, incarnation, first, last FROM holdfast_applied WHERE
 Row = tuple[int, int, int, int]
 
 
-def lock(database: Database, epoch: int) -> None:
-    """Raises the highest epoch. Updating its row also serialises the transactions of all workers."""
+def lock(database: Database, epoch: int) -> int:
+    """Raises the highest epoch, and returns it. Updating its row also serialises the transactions of all workers."""
     statement = """
         INSERT INTO holdfast_applied VALUES ('', ?, 0, 0, ?) ON CONFLICT (origin, kind, incarnation, first) DO UPDATE
         SET last = CASE WHEN excluded.last > holdfast_applied.last THEN excluded.last ELSE holdfast_applied.last END
     """
     database.query(statement, EPOCH, _signed(epoch))
+    return int(database.query("SELECT last FROM holdfast_applied WHERE origin = '' AND kind = ?", EPOCH)[0][0])
 
 
 def lacks(database: Database, identity: Identity) -> bool:
