@@ -24,7 +24,7 @@ class CopyTest(EditTest):
         self.assertEqual((self.is_writable(early), self.is_writable(late), queued(late)), (False, True, [1, 2, 3, 99]))
         must("restore", early, "--to", restored := self.directory / "restored", "--yes")
         marked = [row["region"] for row in must("queues", restored) if row["needsResync"]]
-        self.assertEqual((queued(restored), marked), ([1, 2], ["ap", "eu"]))
+        self.assertEqual((queued(restored), marked), ([1, 2], ["ap", "eu", "us"]))
 
     def test_a_copy_of_a_backup_is_a_backup(self) -> None:
         must("backup", self.store("store", writes([1])), "--to", backup := self.directory / "backup")
@@ -32,13 +32,15 @@ class CopyTest(EditTest):
             self.assertTrue(must(command, backup, "--to", copy := self.directory / command)["backedUpMs"])
             self.assertEqual((self.is_writable(copy), queued(copy)), (False, [1]))
 
-    def test_a_load_gives_the_age_of_the_content(self) -> None:
+    def test_a_load_creates_a_backup_and_gives_the_age_of_its_content(self) -> None:
         store = self.store("store", writes([1]))
         append(store, writes([2]))
         result = must("load", loaded := self.directory / "loaded", stdin=tool("dump", store).stdout)
         self.assertGreaterEqual(result["changedAtMs"], queued(store, field="enqueuedAtMs")[-1])
         self.assertIn(f"holdfast restore {loaded}", result["warning"])
-        self.assertTrue(self.is_writable(loaded))
+        must("restore", loaded, "--to", restored := self.directory / "restored", "--yes")
+        self.assertEqual((self.is_writable(loaded), self.is_writable(restored)), (False, True))
+        self.assertEqual((queued(loaded), queued(restored)), ([1, 2], [1, 2, 99]))
 
     def test_a_failed_copy_names_its_cause_whatever_space_is_free(self) -> None:
         self.require_strace()

@@ -1,14 +1,41 @@
-"""A migration between a local store and replicas keeps everything, or is refused."""
+"""A migration to another disk, or between a local store and replicas, keeps everything, or is refused."""
 
 import signal
 
-from harness import DEPLOYMENT, tool, until, writes
+from harness import DEPLOYMENT, Node, tool, until, writes
 from test_restore import RestoringTest
 
 
 class MigrationTest(RestoringTest):
     def limit(self, *words: object) -> None:
         self.succeeds(tool("region", "limits", *words, "--yes"))
+
+    def test_a_planned_move_marks_nothing_and_keeps_the_epoch_and_the_positions(self) -> None:
+        node = self.local(name="old")
+        node.post("/configure", DEPLOYMENT)
+        node.post("/switchover?region=eu")
+        node.post("/append?region=ap", writes([1, 2, 3]))
+        node.post("/acknowledge?region=ap&through=1")
+        expected = self.rows("records", node.url)
+
+        def check_and_stop(node: Node) -> None:
+            until(lambda: node.ask("GET", "/ready").status == 200)
+            lease = node.post("/lead?region=eu&process=1&epochSeen=2").json
+            self.assertEqual((lease["epoch"], lease["actingPrimary"], lease["validMs"] > 0), (2, "eu", True))
+            self.assertEqual((self.marked(node.url), self.rows("records", node.url)), ([], expected))
+            self.assertEqual(node.stop(signal.SIGTERM), 0)
+
+        self.assertEqual(tool("restore", "old", "--to", "moved", "--up-to-date", "--yes").returncode, 75)
+        check_and_stop(node)
+        self.succeeds(tool("restore", "old", "--to", "moved", "--up-to-date", "--yes"))
+        check_and_stop(self.local(name="moved"))
+        self.succeeds(tool("load", "backup", stdin=self.succeeds(tool("dump", "moved"))))
+        self.succeeds(tool("restore", "backup", "--to", "loaded", "--up-to-date", "--yes"))
+        check_and_stop(self.local(name="loaded"))
+        self.succeeds(self.restore("loaded", "--to", "r1"))
+        check_and_stop(self.replica())
+        self.succeeds(tool("restore", "r1", "--to", "back", "--up-to-date", "--yes"))
+        check_and_stop(self.local(name="back"))
 
     def test_refuses_each_byte_limit_that_replicas_would_exceed(self) -> None:
         for overflow, effect in ("dropOldest", "drop entries of"), ("reject", "reject appends for"):
@@ -55,13 +82,15 @@ class MigrationTest(RestoringTest):
         self.succeeds(self.restore("stale", "--to", "r2", "--prefix", "new/"))
         self.assertEqual(log("r2"), log("stale"))
         self.assertNotEqual(log("r2"), expected)
+        history = [(row["event"], row["mode"], row["epoch"]) for row in self.rows("history", "r2")[-4:]]
+        self.assertGreater(derived := history[2][2], 1 << 40)
         self.assertEqual(
-            [(row["event"], row["mode"], row["epoch"]) for row in self.rows("history", "r2")[-4:]],
+            history,
             [
-                ("migrated", "replicated", 2),
-                ("migrated", "local", 2),
-                ("restored", "local", 2),
-                ("migrated", "replicated", 3),
+                ("migrated", "replicated", 1),
+                ("migrated", "local", 1),
+                ("restored", "local", derived),
+                ("migrated", "replicated", derived),
             ],
         )
 
@@ -84,4 +113,5 @@ class MigrationTest(RestoringTest):
             self.assertEqual("would reject appends" in tool(*words).stderr, limit == 600)
         self.assertEqual((len(expected), self.rows("records", "data"), self.marked("data")), (7, expected, []))
         self.succeeds(tool("restore", "r1", "--to", "unsure", "--epoch", 1, "--yes"))
-        self.assertEqual((self.rows("records", "unsure"), self.marked("unsure")), (expected, ["ap", "eu"]))
+        self.assertGreater(self.shift(expected, self.rows("records", "unsure")), 1 << 40)
+        self.assertEqual(self.marked("unsure"), ["ap", "eu"])

@@ -261,7 +261,7 @@ class WriteAheadTest(ProgramTest):
             self.assertIn("holdfast replication stop", node.ask("POST", "/append?region=eu", writes([1])).text)
             backup, restored = f"{node.directory}-backup", f"{node.directory}-restored"
             must("backup", node.url, "--to", backup)
-            must("restore", backup, "--to", restored, "--yes")
+            must("restore", backup, "--to", restored, "--epoch", 1, "--yes")
             must("replication", "stop", restored, "--yes")
             self.assertEqual([row["region"] for row in must("queues", restored) if row["needsResync"]], ["ap", "eu"])
             must("restore", backup, "--to", outdated := f"{restored}-late", "--epoch", 2, "--yes")

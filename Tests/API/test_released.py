@@ -72,6 +72,33 @@ CHANGED: list[tuple[str, str]] = [
         '[{"region":"us","accepted":1,"first":1,"duplicates":[],"dropped":0},{"region":"ap","accepted":1,"first":7',
         '[{"region":"us","accepted":0,"first":1,"duplicates":[],"dropped":0},{"region":"ap","accepted":0,"first":7',
     ),
+    # While entries from before the mark are queued, clearing it needs force.
+    (
+        r'clear-resync {\"region\":\"eu\"}","answer":["ok ",{"events":[{"event":"resyncCleared"',
+        r'clear-resync {\"region\":\"eu\",\"force\":true}","answer":["ok ",{"events":[{"event":"resyncCleared"',
+    ),
+    # Without --epoch, a restore derives an epoch from the time, marks all regions, and waits for its primary.
+    (
+        '"epoch":3,"needsResync":["ap","eu"],"awaitsPrimary":false',
+        '"epoch":"<time>","needsResync":["ap","eu","us"],"awaitsPrimary":true',
+    ),
+    (
+        (
+            '"Without --epoch, the new store keeps epoch 3 and its primary. That is safe only if the primary has not '
+            'changed since.","Nothing stops the original store from accepting writes and granting leases. Shut that '
+            'deployment down for good before you start this one."'
+        ),
+        (
+            '"Nothing stops the original store from accepting writes and granting leases. Shut that deployment down '
+            'for good before you start this one.","The store was restored or has lost data, so its primary may be '
+            "outdated, and no region gets a lease. Find the region with the newest data, and run clear-resync for it "
+            'first: that makes it the primary. Run: holdfast region clear-resync r --region REGION"'
+        ),
+    ),
+    (
+        "was restored from before a change of primary, so no region",
+        "was restored or has lost data, so its primary may be outdated, and no region",
+    ),
 ]
 
 ROUTES = """
@@ -129,7 +156,7 @@ drop-excess {"region":"ap"} | lease {"region":"us"} | fail {"region":"eu"} | fai
 readmit {"region":"us"} | heartbeat {"region":"us"} | readmit {"region":"us"} | switchover {"region":"us","epoch":9}
 switchover {"region":"us"} | set-lease {"leaseMs":1000} | accept-clock
 create {"local":"us","regions":["us"]} | create {} | member | forget {"member":"gone"} | forget {} | raise-version
-mark-resync {"region":"eu"} | clear-resync {"region":"eu"} | append {"regions":["eu"]} @8-9
+mark-resync {"region":"eu"} | clear-resync {"region":"eu","force":true} | append {"regions":["eu"]} @8-9
 remove {"action":"drop","region":"eu","queue":2,"positions":[[8,8]]} | remove {"action":"x"} | wal-start
 configure {"remove":["ap"]} | configure {"remove":["ap"],"force":true} | ack {"region":"eu","through":9}
 clear-resync {"region":"eu"} | wal-start | wal-verify
@@ -194,6 +221,7 @@ def parsed(text: str) -> list[Any]:
     text = re.sub(r"(?<=127\.0\.0\.1:)\d+|(?<=applied )\d+|\d{8}T\d{6}Z?", "N", text)
     text = re.sub(r'(?<="holdfast":")[\d.]+|(?<="version":")[\d.]+', "VERSION", text)
     text = re.sub(r"(?<=recorded at )\S+Z", "TIME", text)
+    text = re.sub(r'(?<="epoch":)\d{13}', '"<time>"', text)
     text = re.sub(r" --if-plan [0-9a-f]{12}", "", text)
     lines = []
     for line in text.splitlines():

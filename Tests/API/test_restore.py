@@ -33,6 +33,12 @@ class RestoringTest(ProgramTest):
     def rows(self, *words: object) -> list[Any]:
         return [json.loads(line) for line in self.succeeds(tool(*words, "--format", "jsonl")).splitlines()]
 
+    def shift(self, before: list[Any], after: list[Any]) -> int:
+        """Checks that two lists of entries differ only by a constant in their positions, and returns that constant."""
+        shift = after[0]["position"] - before[0]["position"]
+        self.assertEqual(after, [row | {"position": row["position"] + shift} for row in before])
+        return shift
+
     def marked(self, store: str) -> list[str]:
         return [row["region"] for row in self.rows("queues", store) if row["needsResync"]]
 
@@ -103,7 +109,8 @@ class RestoreTest(RestoringTest):
         for node in nodes:
             shutil.rmtree(node.directory)
 
-        self.assertEqual(self.restore("backup", "--to", "r1").returncode, 64)
+        self.succeeds(self.restore("backup", "--to", "unsure", "--prefix", "unsure/"))
+        self.assertEqual(self.marked("unsure"), ["ap", "eu", "us"])
         self.assertIn("resynchronisation: ap, eu", self.succeeds(self.restore("backup", "--to", "r1", "--epoch", seen)))
         receiver = self.receiver()
         nodes = self.cluster("--region", f"eu={receiver.url}")
@@ -186,9 +193,13 @@ class RestoreTest(RestoringTest):
         for name in ["release-5cb0fed-killed", "release-6aef3cf9-killed", "leases", "queues", "replicated", "wal"]:
             with self.subTest(name):
                 self.unpack(name)
-                reads = [["records", "--values", "base64"], ["dlq", "export"], ["lost"]]
+                records, *others = reads = [["records", "--values", "base64"], ["dlq", "export"], ["lost"]]
                 expected = [self.succeeds(tool(*words, name)) for words in reads]
                 self.succeeds(self.restore(name, "--to", f"{name}-1", "--prefix", f"{name}/", "--epoch", 1))
+                if name == "replicated":
+                    # A replica may be behind its log, so it is restored like a backup instead of being migrated.
+                    self.assertGreater(self.shift(self.rows(*records, name), self.rows(*records, f"{name}-1")), 1 << 40)
+                    reads, expected = others, expected[1:]
                 self.assertEqual([self.succeeds(tool(*words, f"{name}-1")) for words in reads], expected)
                 first, second = (self.replica("--prefix", f"{name}/", name=f"{name}-{number}") for number in [1, 2])
                 for row in second.get("/state").json["regions"]:
@@ -208,9 +219,12 @@ class RestoreTest(RestoringTest):
         self.assertIn("newest data", tool("doctor", "a").stdout)
         # No kind of copy may end the wait.
         self.succeeds(tool("recover", "a", "--to", "b"))
-        self.succeeds(tool("load", "c", stdin=self.succeeds(tool("dump", "a"))))
-        self.succeeds(tool("restore", "a", "--to", "d", "--yes"))
-        for name, newest in zip("abcd", ["eu", "us", "ap", "eu"], strict=True):
+        self.succeeds(tool("load", "loaded", stdin=self.succeeds(tool("dump", "a"))))
+        self.succeeds(tool("restore", "loaded", "--to", "c", "--up-to-date", "--yes"))
+        self.succeeds(tool("restore", "a", "--to", "d", "--epoch", 3, "--yes"))
+        # Without --epoch, any number of failovers may have been missed.
+        self.assertIn(self.rows("restore", "s", "--to", "e", "--yes")[0]["epoch"], range(1 << 40, 1 << 53))
+        for name, newest in zip("abcde", ["eu", "us", "ap", "eu", "us"], strict=True):
             node = self.local(name=name)
 
             def holders(node: Node = node) -> list[str]:

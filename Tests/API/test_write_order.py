@@ -60,7 +60,9 @@ class OrderTest(EditTest):
         must("dlq", "retry", store, *EU, "--position", 2)
         must("backup", store, "--to", backup := self.directory / "backup")
         must("restore", backup, "--to", store := self.directory / "restored", "--yes")
-        must("dlq", "retry", store, *EU, "--position", 3, "--force")
+        # The restore has shifted the positions.
+        newest = must("dlq", "list", store, *EU)[-1]["position"]
+        must("dlq", "retry", store, *EU, "--position", newest, "--force")
         self.assertEqual(must("dlq", "retry", store, *EU, "--all", "--drop-replaced")["dropped"], 1)
         self.assertEqual(values(store), "middle new")
 
