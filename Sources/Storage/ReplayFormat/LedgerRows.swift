@@ -162,11 +162,6 @@ package enum SeenRow {
         }
     }
 
-    /// Decodes the value of a row for a range of identities: the range's last sequence number.
-    package static func last(decoding fields: Span<UInt8>) throws(FormatError) -> UInt64 {
-        try Key.number(from: fields.count == 16 ? fields.extracting(..<8) : fields)
-    }
-
     /// The fingerprints of the first and the last write of a range, with 0 for one that is unknown.
     ///
     /// They expose a writer whose counter starts again or passes its old end, even after those writes have left.
@@ -176,7 +171,7 @@ package enum SeenRow {
 
         package init() {}
 
-        /// Reads them from a stored row that ``SeenRow/range(_:_:in:)`` has accepted.
+        /// Reads them from a stored row, without verifying its checksum.
         package init(ofRow value: Span<UInt8>) {
             guard value.count == 16 + Row.checksumSize else { return }
             let both: UInt64 = value.bigEndian(at: 8)
@@ -208,7 +203,8 @@ package enum SeenRow {
     package static func range(_ key: [UInt8], _ value: Span<UInt8>, in table: Table) throws(FormatError) -> Range? {
         guard case .range(let origin, let incarnation, let first) = try SeenKey(decoding: key.span) else { return nil }
         let fields = try Row.open(value, key: key, in: table)
-        let last = try last(decoding: fields.span)
+        let hasFingerprints = Fingerprints(ofRow: value) != Fingerprints()
+        let last = try Key.number(from: hasFingerprints ? fields.span.extracting(..<8) : fields.span)
         guard last >= first else { throw FormatError("a range of the seen table ends before it begins") }
         return Range(origin, incarnation, first...last)
     }

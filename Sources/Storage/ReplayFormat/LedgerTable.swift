@@ -58,7 +58,7 @@ package enum AppliedPair: Sendable, Hashable {
         let fields = try Row.open(value, key: key, in: LedgerTable.applied)
         switch decoded {
         case .range(let origin, let incarnation, let first):
-            let last = try SeenRow.last(decoding: fields.span)
+            let last = try Key.number(from: fields.span)
             self = .range(origin: origin, incarnation: incarnation, first: first, last: last)
         case .floor(let origin):
             let (incarnation, sequence) = try SeenRow.floor(decoding: fields.span)

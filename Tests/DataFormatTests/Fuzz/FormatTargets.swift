@@ -188,7 +188,7 @@ enum FormatTargets {
         let value = Row.seal(fields, key: key, in: .seen(1))
         if let range = try SeenRow.range(key, value.span, in: .seen(1)) {
             try same(Key.seenRange(range.origin, incarnation: range.incarnation, first: range.first), key)
-            try same(SeenRow.last(range.last), fields)
+            try same(SeenRow.last(range.last, .init(ofRow: value.span)), fields)
         } else if case .floor(let origin) = try SeenKey(decoding: key.span) {
             let (incarnation, sequence) = try SeenRow.floor(decoding: fields.span)
             try same(Key.seenFloor(origin), key)

@@ -122,7 +122,8 @@ extension SuspectedDuplicates {
     /// Returns the error for the first write that cannot be accepted as a duplicate; nil if there is none.
     ///
     /// A write is a conflict if it differs from the undelivered write with its identity, or from the fingerprint of one
-    /// that has left. It is undecidable, and also rejected, if its identity is older than the deduplication window and no undelivered write has it.
+    /// that has left. It is undecidable, and also rejected, if its identity is older than the deduplication window and
+    /// no undelivered write has it.
     func refusal(by queue: QueueState) -> HoldfastError? {
         for write in writes {
             if let match = write.match {
