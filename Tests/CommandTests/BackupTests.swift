@@ -19,7 +19,7 @@ import Testing
         return store
     }
 
-    @Test("a restored backup equals the store, has an identity of its own, and continues at the same position")
+    @Test("a backup that is up to date restores to an equal store, which has an identity of its own")
     func restores() throws {
         let store = try filled()
         let (backup, restored) = (store.directory.appending("backup"), store.directory.appending("restored"))
@@ -34,9 +34,9 @@ import Testing
         #expect(plan.status == 0)
         #expect(plan.output.contains("holdfast restore \(backup) --to \(restored) --yes"))
         #expect(!FileManager.default.fileExists(atPath: restored))
-        let outcome = try Tool.run(["restore", backup, "--to", restored, "--yes", "--format", "json"])
+        let outcome = try Tool.run(["restore", backup, "--to", restored, "--up-to-date", "--yes", "--format", "json"])
         #expect(outcome.status == 0, "\(outcome.errorOutput)")
-        #expect(try ToolStore.regionDigests(restored, isRestored: true) == ToolStore.regionDigests(store.path))
+        #expect(try ToolStore.regionDigests(restored) == ToolStore.regionDigests(store.path))
         let uuid = { (path: String) in try object(try Tool.run(["info", path]).output)?["uuid"] as? String }
         #expect(try uuid(backup) == uuid(store.path))
         #expect(try uuid(restored) != uuid(store.path))
@@ -75,10 +75,10 @@ import Testing
         #expect(try Tool.run(["records", backup, "--format", "jsonl"]).lines.count == 1160)
         #expect(try Tool.run(["info", backup]).output.contains(#""backedUpMs":1"#))
         #expect(try digest(backup) == before)
-        // A store that is loaded from a backup's dump can be changed.
+        // A loaded dump is a backup too.
         let loaded = store.directory.appending("loaded")
         try #require(try Tool.run(["load", loaded], input: try Tool.run(["dump", backup]).output).status == 0)
-        #expect(try Tool.run(["append", loaded, "--region", "eu"], input: ToolStore.lines(900...900)).status == 0)
+        #expect(try Tool.run(["append", loaded, "--region", "eu"], input: ToolStore.lines(900...900)).status == 1)
         #expect(try store.run("backup", "--to", backup).status == 73)
         #expect(try Tool.run(["backup", backup + "x", "--to", backup + "y"]).status == 66)
         #expect(try Tool.run(["restore", backup, "--to", store.path, "--yes"]).status == 73)
@@ -93,12 +93,12 @@ import Testing
             mount --bind '\(backup)' '\(backup)' && mount -o remount,ro,bind '\(backup)' || exit 9
             touch '\(backup)/x' 2> /dev/null && exit 8
             '\(Tool.path())' diff '\(store.path)' '\(backup)' && '\(Tool.path())' check '\(backup)' --level full \\
-              && '\(Tool.path())' restore '\(backup)' --to '\(restored)' --yes
+              && '\(Tool.path())' restore '\(backup)' --to '\(restored)' --up-to-date --yes
             """
         let isolated = ["--mount"] + (getuid() == 0 ? [] : ["--user", "--map-root-user"])
         let outcome = try Tool.run(isolated + ["sh", "-c", script], program: "/usr/bin/unshare")
         #expect(outcome.status == 0, "\(outcome.errorOutput)")
-        #expect(try ToolStore.regionDigests(restored, isRestored: true) == ToolStore.regionDigests(store.path))
+        #expect(try ToolStore.regionDigests(restored) == ToolStore.regionDigests(store.path))
     }
 
     @Test("a restored store says which regions can lack writes, and has a greater epoch than any receiver has seen")
@@ -188,10 +188,10 @@ import Testing
             kill(process.processIdentifier, SIGKILL)
             process.waitUntilExit()
             let restored = backup + "-restored"
-            let outcome = try Tool.run(["restore", backup, "--to", restored, "--yes"])
+            let outcome = try Tool.run(["restore", backup, "--to", restored, "--up-to-date", "--yes"])
             if outcome.status == 0 {
                 kept += 1
-                let found = try ToolStore.regionDigests(restored, isRestored: true)
+                let found = try ToolStore.regionDigests(restored)
                 #expect(found == whole, "seed \(seed), round \(round)")
             } else {
                 refused += 1

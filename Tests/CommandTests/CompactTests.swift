@@ -88,11 +88,11 @@ import Testing
         let places = ["loaded", "backup", "restored", "copied"].map { store.directory.appending($0) }
         #expect(try Tool.run(["load", places[0]], input: try store.run("dump").output).status == 0)
         #expect(try store.run("backup", "--to", places[1]).status == 0)
-        #expect(try Tool.run(["restore", places[1], "--to", places[2], "--yes"]).status == 0)
+        #expect(try Tool.run(["restore", places[1], "--to", places[2], "--up-to-date", "--yes"]).status == 0)
         #expect(try store.run("compact", "--to", places[3], "--train-dictionary").status == 0)
         let whole = try ToolStore.regionDigests(store.path)
         for place in places {
-            #expect(try ToolStore.regionDigests(place, isRestored: place == places[2]) == whole, "\(place)")
+            #expect(try ToolStore.regionDigests(place) == whole, "\(place)")
             #expect(try Tool.run(["dump", place, "--entries-only"]).output == entries, "\(place)")
         }
         #expect(try Tool.run(["drain", places[2], "--region", "eu"]).lines.count == 2440)

@@ -50,9 +50,7 @@ import Testing
         let comment: Comment = "\(state.testDescription): holdfast \(use.command)"
         let isFull = if case .onFullDisk = state.making { true } else { false }
         let paths = ["EQUAL": equal, "NEW": directory + "/new"]
-        let commands = use.command.components(separatedBy: " | ").map { command in
-            command.split(separator: " ").map { paths[String($0)] ?? String($0) }
-        }
+        let commands = try use.commands(paths, shiftedFor: state.content == .restored ? equal : nil)
         let refusal: Int32? =
             use.needsClosed || Self.needFiles.contains(commands[0][0])
             ? 64 : isFull && use.needsRoom && use.kind == .changes ? 1 : nil

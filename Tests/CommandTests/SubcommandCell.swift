@@ -2,7 +2,6 @@ import Foundation
 import HoldfastPlatform
 import HoldfastStoreTools
 import HoldfastTesting
-import RegionFailover
 import TestSupport
 import Testing
 
@@ -91,13 +90,7 @@ struct SubcommandCell {
 
     private func run(_ store: String) throws -> Tool.Outcome {
         let paths = ["STORE": store, "EQUAL": equal, "NEW": new]
-        let gap = state.content == .restored ? try StoreFacts.positionGap(of: "eu", in: equal) : 0
-        let shifted = use.command.replacing(/(--position|--through) ([0-9]+)/) {
-            "\($0.1) \(gap + (UInt64($0.2) ?? 0))"
-        }
-        let commands = shifted.components(separatedBy: " | ").map { command in
-            command.split(separator: " ").map { paths[String($0)] ?? String($0) }
-        }
+        let commands = try use.commands(paths, shiftedFor: state.content == .restored ? equal : nil)
         let isHere = !isOnFullDisk || store != self.store
         let outcome = try isHere ? Tool.run(commands[0], input: use.input) : runOnFullDisk(commands[0])
         guard commands.count > 1, outcome.status == 0 else { return outcome }

@@ -1,3 +1,6 @@
+import Foundation
+import RegionFailover
+
 /// A use of one of the tool's subcommands, and what it must do to a store in any state.
 struct SubcommandUse: Sendable {
     enum Kind: Sendable {
@@ -26,6 +29,13 @@ struct SubcommandUse: Sendable {
 
     /// The subcommand must change nothing, and end with this exit code.
     struct Refusal: Error { let status: Int32 }
+
+    /// The words of each command of the pipeline, with `paths` filled in, and the positions of a `restored` store.
+    func commands(_ paths: [String: String], shiftedFor restored: String?) throws -> [[String]] {
+        let gap = try restored.map { try StoreFacts.positionGap(of: "eu", in: $0) } ?? 0
+        return command.replacing(/(--position|--through) ([0-9]+)/) { "\($0.1) \(gap + (UInt64($0.2) ?? 0))" }
+            .components(separatedBy: " | ").map { $0.split(separator: " ").map { paths[String($0)] ?? String($0) } }
+    }
 
     /// The output without members that depend on the time, on the path, on the process that has or had the store open,
     /// or on whether it has merged small blocks yet.

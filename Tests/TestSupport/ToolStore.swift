@@ -29,12 +29,9 @@ package struct ToolStore {
             .joined()
     }
 
-    /// The digest of each region, after removing the marks of a restored store, which can lack later writes.
-    package static func regionDigests(_ path: String, isRestored: Bool = false) throws -> [String] {
-        try ["ap", "eu", "us"].map { region in
-            if isRestored { _ = try Tool.run(["region", "clear-resync", path, region]) }
-            return try Tool.run(["digest", path, "--region", region]).output
-        }
+    /// The digest of each region.
+    package static func regionDigests(_ path: String) throws -> [String] {
+        try ["ap", "eu", "us"].map { try Tool.run(["digest", path, "--region", $0]).output }
     }
 
     /// The objects that a subcommand prints; throws if it fails.

@@ -37,7 +37,7 @@ ROWS = (
     ("superblock", rb".*", "rest"),  # Rows that are not listed are ignored
     ("regions", NAME, "1-1 0-127 u32 u64 u64 u64 u64 u64 i64 hash u64 u64 u64 u64 u64 u64 u64 u64 u32 i64 u64 u64 u64 "
      "0-100 0-1 reason"),
-    ("seen", rb"r" + NAME + rb"\0.{16}", "u64"),
+    ("seen", rb"r" + NAME + rb"\0.{16}", "u64 fingerprints"),
     ("seen", rb"f" + NAME, "u64 u64"),
     ("dead", rb".{8}", "1-2 u32 i64 reason rest"),
     ("lost", NAME + rb"\0.{20}", "1-6 i64 u64 u64 hash rest"),
@@ -94,6 +94,7 @@ class Fields:
     def hash(self): return self.bytes(16)
     def names(self): return [self.name() for _ in range(self.u16())]
     def tiers(self): return [self.names() for _ in range(self.u16())]
+    def fingerprints(self): return self.u64() if self.offset < len(self.data) else 0
     def reason(self): return self.bytes(self.u16())
     def rest(self): return self.bytes(len(self.data) - self.offset)
     def end(self): self.require(self.offset == len(self.data), "bytes are left over")
@@ -434,7 +435,7 @@ def store_digest(store):
         part = digest_with(bytes(16), 3, name, row[:2] + bytes(4) + row[6:38] + bytes(8) + oldest + row[54:])
         for kind, table in (4, f"seen/{queue}"), (5, f"dead/{queue}"):
             for key, body in bodies(table) if table in tables else []:
-                part = digest_with(part, kind, key, body)
+                part = digest_with(part, kind, key, body[:8] if kind == 4 and key[:1] == b"r" else body)
         for fields in lost.get((name, row[2:6]), []):
             part = digest_with(part, 6, name, fields)
         digest = digest_with(digest, 3, name, part)

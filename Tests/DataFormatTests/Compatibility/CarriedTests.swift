@@ -13,8 +13,7 @@ import Testing
 
     /// The pairs of every table, except for blocks, dictionaries and the superblock, which a copy writes differently.
     ///
-    /// The row of a region counts the bytes of its blocks. Since these are rewritten, that number is left out. So is the
-    /// mark of a region that needs a resynchronisation, which a restored store has.
+    /// The row of a region counts the bytes of its blocks. Since these are rewritten, that number is left out.
     private func rows(_ path: String) throws -> [String: [[UInt8]: [UInt8]]] {
         try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in
             var rows: [String: [[UInt8]: [UInt8]]] = [:]
@@ -28,7 +27,6 @@ import Testing
                     var value = (0..<value.count).map { value[$0] }
                     if table == .regions, var row = try? RegionRow.read(key, value.span).1 {
                         row.storedBytes = 0
-                        row.needsResync = false
                         value = row.encoded()
                     }
                     pairs[key] = value
@@ -61,7 +59,7 @@ import Testing
             case .compact: ["compact", path, "--to", copy, "--yes"]
             case .inPlace: ["compact", path, "--in-place", "--yes"]
             case .backup: ["backup", path, "--to", copy]
-            case .restore: ["restore", path, "--to", copy, "--yes"]
+            case .restore: ["restore", path, "--to", copy, "--up-to-date", "--yes"]
             case .load: ["load", copy, "-"]
             case .recover: ["recover", path, "--to", copy]
             case .upgrade: ["upgrade", path, "--yes"]

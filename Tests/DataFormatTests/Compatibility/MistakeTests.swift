@@ -71,7 +71,9 @@ import Testing
                 let place: Comment = "\(table.name), \(isLeftOut ? "left out" : "changed")"
                 let isMade = Lock(false)
                 let mistake: StoreBuilder.Mistake = { found, key, value in
-                    guard found == table, key == wanted else { return value }
+                    // A restore gives lost entries and dead letters new positions, which are their keys.
+                    let isMoved = way == .restore && (table == .lost || table.name.hasPrefix("dead"))
+                    guard found == table, key == wanted || isMoved else { return value }
                     isMade.withLock { $0 = true }
                     guard !isLeftOut else { return nil }
                     // Give the changed row a correct checksum.

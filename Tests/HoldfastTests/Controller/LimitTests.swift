@@ -77,7 +77,7 @@ import Testing
         )
         let estimate = try await controller.setLimits(limits, for: region)
         // A duplicate needs no room, so the append drops only what the limits demand.
-        try await controller.append([write(1)], to: region)
+        try await controller.append([write(1, "k", "\(0x9E37_79B9)")], to: region)
         try await controller.tick()
         let same = try await queue(controller, region)
         #expect(same.dropped <= estimate.entries, "seed \(seed)")

@@ -203,7 +203,7 @@ private struct Receivers {
         let first = try #require(queued.first?.sequence)
         #expect(queued.map(\.sequence) == Array(first..<(first + 180)))
         #expect(queued.map(\.incarnation).allSatisfy { $0 == 0 })
-        #expect(Set(queued.map(\.origin.rawValue)) == ["\(controller.storeID).2"])
+        #expect(Set(queued.map(\.origin)).count == 1)
         let both = try await controller.drain("ap").entries.map(\.write)
         #expect(both == queued.filter { $0.keyText == "k" })
         let ranges = try await controller.store.read { (view) throws(HoldfastError) in try view.count(.seen(2)) }
@@ -255,7 +255,8 @@ private struct Receivers {
     {
         let deployment = try await Deployment(["us", "eu"])
         let controller = deployment.controller
-        let origin = RegionID(stringLiteral: "\(controller.storeID).2")
+        try await controller.append(key: "a", value: "a", to: "eu")
+        let origin = try #require(try await controller.drain("eu").entries.first?.write.origin)
         func taken(_ incarnation: UInt64) -> OutstandingWrite {
             OutstandingWrite(origin: origin, incarnation: incarnation, sequence: .max, key: "a", value: "b")
         }

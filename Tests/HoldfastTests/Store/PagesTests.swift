@@ -14,7 +14,7 @@ import Testing
 
 @Suite("The pages of a data file", .throttled) struct PagesTests {
     private func file(_ deployment: Deployment) throws -> PageFile {
-        try PageFile(File(regular: deployment.path + "/data.mdb", O_RDONLY))
+        try PageFile(File.openAnnounced(deployment.path + "/data.mdb"))
     }
 
     /// A key whose length, even or odd, depends on its number, so that the keys of a branch page change their length.

@@ -65,7 +65,7 @@ import Testing
             try view.row(Key.text("format"), in: .superblock)
         }
         // Version 1, then the features that a program must know.
-        #expect(format?.prefix(12) == [0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0xE9])
+        #expect(format?.prefix(12) == [0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 2, 0xE9])
         // The recovery of such a program must find a damaged row, since it does not read the journal.
         let fields = try #require(try note(copy)).encoded()
         let data = try Data(contentsOf: URL(fileURLWithPath: copy + "/data.mdb"))

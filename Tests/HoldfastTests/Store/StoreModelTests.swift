@@ -115,7 +115,7 @@ private struct ModelRun {
                     comment
                 )
                 #expect(queue.waiting(call[index].identity) == nil, comment)
-                #expect(conflict.map { $0.index > index } ?? true, comment)
+                #expect(conflict.map { $0.index >= index } ?? true, comment)
             default: throw error
             }
         }

@@ -11,8 +11,8 @@ struct ModelQueue {
     private(set) var next: UInt64 = 1
     private(set) var entries: [Entry] = []
     private(set) var dead: [Entry] = []
-    /// Every identity that the queue ever had.
-    private var had: Set<WriteIdentity> = []
+    /// Every write that the queue ever had.
+    private var had: [WriteIdentity: OutstandingWrite] = [:]
     private(set) var accepted: UInt64 = 0
     private(set) var acknowledged: UInt64 = 0
     private(set) var drained: UInt64 = 0
@@ -27,17 +27,19 @@ struct ModelQueue {
         entries.first { $0.write.identity == identity } ?? dead.first { $0.write.identity == identity }
     }
 
-    /// The first write of a call that differs from the waiting write with the same identity.
+    /// The first write of a call that differs from the one with the same identity, if the queue can tell.
     ///
-    /// The result has the index of the write, and the position of the waiting one.
-    func conflict(_ writes: [OutstandingWrite]) -> (index: Int, position: UInt64)? {
-        guard writes.contains(where: { had.contains($0.identity) }) else { return nil }
-        let waiting = Dictionary((entries + dead).map { ($0.write.identity, $0) }) { first, _ in first }
+    /// It can while that write is waiting, or is the first or last of a run of sequence numbers. The result has the index
+    /// of the write, and the position of the waiting one.
+    func conflict(_ writes: [OutstandingWrite]) -> (index: Int, position: UInt64?)? {
         for (index, write) in writes.enumerated() {
-            guard let found = waiting[write.identity] else { continue }
-            let other = found.write
+            guard let other = had[write.identity] else { continue }
             guard (write.kind, write.key, write.value) != (other.kind, other.key, other.value) else { continue }
-            return (index, found.position)
+            if let found = waiting(write.identity) { return (index, found.position) }
+            let neighbours = [write.sequence &- 1, write.sequence &+ 1].map {
+                WriteIdentity(origin: write.origin, incarnation: write.incarnation, sequence: $0)
+            }
+            if neighbours.contains(where: { had[$0] == nil }) { return (index, nil) }
         }
         return nil
     }
@@ -45,7 +47,7 @@ struct ModelQueue {
     /// Whether a call fits; otherwise it must be refused with `full`.
     func fits(_ writes: [OutstandingWrite]) -> Bool {
         guard let limit = limits.entriesMax else { return true }
-        let new = writes.count { !had.contains($0.identity) }
+        let new = writes.count { had[$0.identity] == nil }
         if new == 0 { return true }
         return limits.overflow == .dropOldest ? new <= Int(limit) : entries.count + new <= Int(limit)
     }
@@ -54,7 +56,8 @@ struct ModelQueue {
     mutating func append(_ writes: [OutstandingWrite]) -> [Int] {
         let first = next
         let duplicates = writes.indices.filter { index in
-            guard had.insert(writes[index].identity).inserted else { return true }
+            guard had[writes[index].identity] == nil else { return true }
+            had[writes[index].identity] = writes[index]
             entries.append(Entry(position: next, write: writes[index]))
             next += 1
             return false
