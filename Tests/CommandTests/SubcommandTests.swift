@@ -168,7 +168,9 @@ import Testing
             #expect(before == after, "\(subcommand)")
         }
         #expect(try Tool.run(["check", copy, "--level", "full"]).status == 0)
-        let more = try Tool.run(["append", copy, "--region", "eu", "--print-acks"], input: ToolStore.lines(600...601))
+        let moved = store.directory.appending("moved")
+        #expect(try Tool.run(["restore", copy, "--to", moved, "--up-to-date", "--yes"]).status == 0)
+        let more = try Tool.run(["append", moved, "--region", "eu", "--print-acks"], input: ToolStore.lines(600...601))
         #expect(more.output.contains(#""accepted":1,"duplicates":1"#))
     }
 

@@ -296,14 +296,7 @@ private struct KillTally {
             #expect(Set(names).isSubset(of: ["LOCK", "data.mdb", "lock.mdb", "reserve"]), comment)
             try Self.expectNone(&verifier, comment)
         default:
-            var source = try KillSite.digest(template.site(false).store)
-            if site.scenario == .restore {
-                // A restored store has marks that its backup lacks.
-                let directory = try TemporaryDirectory()
-                let restored = directory.appending("restored")
-                _ = try StoreBackup.restore(template.site(false).store, to: restored, as: .random())
-                source = try KillSite.digest(restored)
-            }
+            let source = try KillSite.digest(template.site(false).store)
             var isNew = true
             do {
                 #expect(try KillSite.digest(site.new).whole == source.whole, comment)

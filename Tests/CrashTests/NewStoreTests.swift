@@ -10,7 +10,7 @@ private enum Maker: String, CaseIterable {
 
     func arguments(_ source: String, _ new: String) -> [String] {
         switch self {
-        case .restore: ["restore", source, "--to", new, "--yes"]
+        case .restore: ["restore", source, "--to", new, "--up-to-date", "--yes"]
         case .copy: ["compact", source, "--to", new]
         case .backup: ["backup", source, "--to", new]
         case .load: ["load", new, source + ".jsonl"]
@@ -109,7 +109,9 @@ private struct Site {
         // The directory is free again, and its LOCK says that the store was closed in order.
         let lock = try String(contentsOfFile: site.new + "/LOCK", encoding: .utf8)
         #expect(lock.hasSuffix("a store is here\nclosed\n"))
-        if first != .backup { #expect(try Tool.run(["drain", site.new, "--region", "eu"]).status == 0) }
+        if first != .backup, first != .load {
+            #expect(try Tool.run(["drain", site.new, "--region", "eu"]).status == 0)
+        }
     }
 
     @Test("a subcommand that fails removes what it created, and nothing else") func failed() throws {

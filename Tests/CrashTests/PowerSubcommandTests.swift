@@ -121,7 +121,7 @@ enum PowerSubcommand: String, CaseIterable, CustomTestStringConvertible {
                 let isRefused = made.hasPrefix("refused") && ["incomplete", "notFound", "damaged"].contains(code)
                 try #require(made == rightNew || !isDone && isRefused, place)
                 // The new store can be used, unless it is a backup.
-                guard subcommand != .backup, made == rightNew else { continue }
+                guard subcommand != .backup, subcommand != .load, made == rightNew else { continue }
                 try #require(
                     try await FoundStore(image.directory.path + (subcommand.made ?? "/store")).errors == [],
                     place

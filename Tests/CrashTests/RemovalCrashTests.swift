@@ -20,12 +20,15 @@ import Testing
     }
 
     /// Kills the tool at each call that changes a file, each time in a new copy of `template`.
-    private func eachKill(_ template: String, _ arguments: (String) -> [String], _ verify: (String) throws -> Void)
-        throws
-    {
+    private func eachKill(
+        _ template: String,
+        step: Int = Rounds.count(Rounds.count(5, inCI: 3), thorough: 1),
+        _ arguments: (String) -> [String],
+        _ verify: (String) throws -> Void
+    ) throws {
         let directory = try TemporaryDirectory()
         let library = try Tool.library("killer", in: directory.path)
-        for call in stride(from: 1, to: 1000, by: Rounds.count(Rounds.count(5, inCI: 3), thorough: 1)) {
+        for call in stride(from: 1, to: 1000, by: step) {
             let root = directory.appending("\(call)")
             try copyStore(template, to: root)
             let environment = ["LD_PRELOAD": library, "KILL_AT": "\(call)", "KILL_TORN": "1"]
@@ -63,7 +66,8 @@ import Testing
         let arguments = { (root: String) in ["move", root + "/a", "--region", "eu", "--to-store", root + "/b", "--yes"]
         }
         var wereInBoth = false
-        try eachKill(directory.path, arguments) { root in
+        // Only a few calls lie between the two commits, so a sample could miss them.
+        try eachKill(directory.path, step: 1, arguments) { root in
             let (source, target) = (try sequences(root + "/a", "eu"), try sequences(root + "/b", "eu"))
             #expect(Set(source + target) == Set(1...600))
             wereInBoth = wereInBoth || source.count + target.count > 600

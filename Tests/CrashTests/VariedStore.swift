@@ -145,7 +145,7 @@ struct VariedStore {
             _ = try await controller.commit(.dropExcess(region))
         }
         _ = try await controller.commit(.setLimits(region, .unlimited))
-        _ = try await controller.commit(.clearResync(region))
+        _ = try await controller.commit(.clearResync(region, force: true))
         let row = try await row(region)
         let head = row.headPosition
         let rejected = ParkedEntries(

@@ -18,6 +18,10 @@ final class Cluster: @unchecked Sendable {
     private(set) var logNumber = 0
     /// For each rollback, the time from the start of its backup until the engine restored that.
     var rollbacks: [ClosedRange<Int64>] = []
+    /// How often the cluster was restored into a new log, which undoes no write.
+    var newLogs = 0
+    /// How often the queues have got new positions.
+    var history: Int { rollbacks.count + newLogs }
     let configuration: FailoverConfiguration
     /// The regions to which the leader delivers.
     var regions: [any Region] = []

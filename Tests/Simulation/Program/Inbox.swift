@@ -6,7 +6,7 @@ import Holdfast
 final class Inbox: @unchecked Sendable {
     private struct Record {
         let write: OutstandingWrite
-        /// The number of rollbacks before the write was made.
+        /// The number of restores before the write was made.
         let history: Int
         /// The time during which it can have been queued, which is that of the successful call once there is one.
         var period = now...Int64.max
@@ -30,7 +30,7 @@ final class Inbox: @unchecked Sendable {
     var waitingSince: Int64? { awaited.values.filter { !cluster.mayHaveUndone($0) }.map(\.upperBound).min() }
 
     func willAppend(_ write: OutstandingWrite) {
-        records[write.identity] = Record(write: write, history: cluster.rollbacks.count)
+        records[write.identity] = Record(write: write, history: cluster.history)
     }
 
     /// Records that a call, which began at `start`, has acknowledged the write.
@@ -60,7 +60,7 @@ final class Inbox: @unchecked Sendable {
 
     private func checkPosition(_ position: UInt64, of record: Record, _ name: String) {
         // A write from before a rollback can arrive with its position from before or from after it.
-        guard record.history == cluster.rollbacks.count else {
+        guard record.history == cluster.history else {
             last = nil
             return
         }

@@ -18,7 +18,8 @@ final class QueueWorkload: Workload, @unchecked Sendable {
         self.cluster = cluster
         self.plan = plan
         services = ids.map { Service($0, cluster) }
-        consumer = plan.faults.contains(where: \.undoesWrites) ? SlowConsumer(cluster) : PullConsumer(cluster)
+        let movesPositions = plan.faults.contains { $0.undoesWrites || $0 == .logGoesBack }
+        consumer = movesPositions ? SlowConsumer(cluster) : PullConsumer(cluster)
         expiry = plan.hasLimits ? ExpiryCheck(cluster) : nil
     }
 

@@ -164,6 +164,7 @@ final class Restorer: @unchecked Sendable {
         else { report.fail("No member has a state to restore.") }
         let (new, path) = (LogService(), newPath())
         _ = try await ClusterRestore(of: best.state.path, to: path, epochSeen: last.epoch, new).run()
+        cluster.newLogs += 1
         try cluster.replaceEngine(with: .log(new))
         try FileManager.default.moveItem(atPath: path, toPath: best.member.directory + "/state")
         for member in cluster.members { cluster.start(member) }

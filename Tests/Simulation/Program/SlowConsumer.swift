@@ -2,7 +2,7 @@ import Holdfast
 
 /// A client that reads a queue, and acknowledges the position only seconds later, while another one appends.
 ///
-/// It takes the place of ``PullConsumer`` in runs with rollbacks, which a `ConservationOracle` cannot follow.
+/// It takes the place of ``PullConsumer`` in runs with restores, which a `ConservationOracle` cannot follow.
 final class SlowConsumer: Consumer, @unchecked Sendable {
     private let region = PullConsumer.region
     private let cluster: Cluster
@@ -36,9 +36,9 @@ final class SlowConsumer: Consumer, @unchecked Sendable {
         let client = Client("consumer", of: cluster)
         while await pause(1...500), isRunning {
             guard let position = await read(client) else { continue }
-            let history = cluster.rollbacks.count
+            let history = cluster.history
             await pause(0...15_000)
-            if history != cluster.rollbacks.count { report.count(.lateAcknowledgement) }
+            if history != cluster.history { report.count(.lateAcknowledgement) }
             _ = try? await client.call { [region] in
                 try await $0.deployment.acknowledge(region, through: position, ifEpoch: nil)
             }

@@ -33,7 +33,8 @@ enum KillTask {
         case ("backup", 3):
             let time = Timestamp(milliseconds: 1_800_000_000_000)
             _ = try StoreBackup.make(of: arguments[1], at: arguments[2], time: time)
-        case ("restore", 3): _ = try StoreBackup.restore(arguments[1], to: arguments[2], as: .random())
+        case ("restore", 3):
+            _ = try StoreBackup.restore(arguments[1], to: arguments[2], as: .random(), mayLackWrites: false)
         case ("recover", 3):
             let time = Timestamp(milliseconds: 1_800_000_000_000)
             let report = try StoreRecover.run(arguments[1], to: arguments[2], now: time)
