@@ -394,15 +394,12 @@ class PostgresTest(SQLiteTest):
     def test_a_tenant_or_a_reset_affects_neither_the_receiver_nor_the_next_entry(self) -> None:
         self.observer.execute("CREATE ROLE tenant")
         tenants = "search_path = tenant", "ROLE tenant", "SESSION AUTHORIZATION tenant"
-        changes = [f"SET {scope} {tenant}" for scope in ("LOCAL", "") for tenant in tenants] + [
-            "RESET ALL",
-            "CLOSE ALL",
-        ]
+        changes = [f"SET {scope} {tenant}" for scope in ("LOCAL", "") for tenant in tenants] + ["RESET ALL"]
         insert, count = "INSERT INTO effects SELECT count(*), count(*) FROM effects", 0
         for threshold, encoding in (0, "UTF8"), (1, "UTF8"), (None, "SQL_ASCII"):
             connection = psycopg.connect(self.database, prepare_threshold=threshold, client_encoding=encoding)
-            app = holdfast.Receiver(self.enterContext(connection), run_script)
-            for change in changes:
+            app = holdfast.Receiver(self.enterContext(connection), run_script, tenant_scope="entry")
+            for change in *changes, "CLOSE ALL":
                 body = scripts(change, f"{insert}; {change}", first=2 * count)
                 self.assertEqual(post(app, body, holdfast_stream="s"), 200, (threshold, change))
                 count += 1

@@ -110,11 +110,15 @@ class PoolChecks:
 
         for engine in self.engine("psycopg"), self.engine("psycopg2"), self.engine_on(self.pool()):
             app, backends = self.receiver(engine, apply), []
-            self.send(app, "SET search_path = acme")
-            # Without a declared scope, each batch that leaves a tenant costs its connection.
             for _ in range(3):
-                self.send(app, "SET search_path = acme" if self.scope else "SET LOCAL search_path = acme")
-            self.assertEqual(len(set(backends[1:])), 1)
+                self.send(app, "SET search_path = acme")
+            self.assertEqual(len(set(backends)), 1)
+
+    def test_no_setting_of_apply_reaches_the_pool_of_an_engine(self) -> None:
+        engine = self.engine("psycopg")
+        self.send(self.receiver(engine), "SET app.user_name = 'ann'")
+        with engine.connect() as request:
+            self.assertIsNone(request.exec_driver_sql("SELECT current_setting('app.user_name', true)").scalar())
 
 
 class LastingTenantChecks(PoolChecks):
@@ -203,8 +207,6 @@ class LastingTenantChecks(PoolChecks):
                     other.commit()
             self.assertEqual(self.take_rows(), [6, 0, 3])
 
-
-class InferredScopeTest(LastingTenantChecks, TenantCase):
     def test_a_listener_that_resets_the_path_does_not_bypass_a_cached_tenant(self) -> None:
         for driver, event in itertools.product(["psycopg", "psycopg2"], ["reset", "checkin", "checkout"]):
             engine = self.engine(driver)
@@ -215,32 +217,35 @@ class InferredScopeTest(LastingTenantChecks, TenantCase):
             with self.subTest(driver=driver, event=event):
                 self.assertEqual(self.take_rows(), [4, 0, 0])
 
-    def test_a_batch_that_the_receiver_repeats_selects_its_cached_tenant_again(self) -> None:
+    def test_a_cache_that_outlives_the_connections_of_a_pool_stays_right(self) -> None:
+        def apply(session: Any, entry: holdfast.Entry) -> None:
+            cache = session.connection().connection.record_info
+            if not cache.get("is_selected"):
+                session.connection().exec_driver_sql("SET search_path = acme")
+                cache["is_selected"] = True
+            run_script(session, entry)
+
+        app = self.receiver(self.engine("psycopg"), apply)
+        for failure, status in ("SELECT 1 / 0", 422), ("SELEC", 503):
+            self.send(app, failure, status=status)
+            self.send(app, INSERT)
+            self.send(app, INSERT)
+        self.assertEqual(self.take_rows(), [4, 0, 0])
+
+    def test_a_rejection_does_not_leave_a_cache_with_a_tenant_that_was_rolled_back(self) -> None:
         def apply(handle: Any, entry: holdfast.Entry) -> None:
-            insert(handle, entry)
-            # The receiver does not recognise this change, so it rolls the batch back and repeats it.
-            driver_cursor(handle).execute("SELECT set_config(lower('SEARCH_PATH'), 'beta', true)")
+            connection = handle if hasattr(handle, "cursor") else handle.connection().connection.driver_connection
+            if connection not in selected:
+                driver_cursor(handle).execute("SET search_path = acme")
+                selected.add(connection)
+            run_script(handle, entry)
 
-        insert = self.cached("{}")
+        selected: set[object] = set()
         for app in self.receivers(apply):
-            self.send(app, "acme", "acme")
+            for _ in range(2):
+                self.send(app, "SELECT 1 / 0", status=422)
+                self.send(app, INSERT)
             self.assertEqual(self.take_rows(), [2, 0, 0])
-
-    def test_a_tenant_that_a_listener_has_reset_does_not_return_from_another_pool(self) -> None:
-        engine = self.engine_on(self.pool())
-        sqlalchemy.event.listen(engine, "reset", reset_path)
-        app = self.receiver(engine)
-        self.send(app, f"SET search_path = acme; {INSERT}")
-        self.send(app, INSERT)
-        self.assertEqual(self.take_rows(), [1, 0, 1])
-
-
-class EntryScopeTest(PoolChecks, TenantCase):
-    scope = "entry"
-
-
-class ConnectionScopeTest(LastingTenantChecks, TenantCase):
-    scope = "connection"
 
     def test_the_other_clients_of_a_pooler_do_not_get_the_tenant_of_a_callback(self) -> None:
         def callback(connection: Any, statement: str) -> None:
@@ -249,11 +254,35 @@ class ConnectionScopeTest(LastingTenantChecks, TenantCase):
             statuses.append(connection.connection.info.transaction_status.name)
 
         def apply(connection: Any, entry: holdfast.Entry) -> None:
+            connection.cursor().execute("SET search_path = beta")
             transaction.on_commit(lambda: callback(connection, entry.value.decode()))
 
         self.put_django_behind_a_pooler()
         app, statuses = self.receiver(holdfast.DjangoDatabase(), apply), []
         with self.assertLogs("holdfast", "ERROR"):
-            self.send(app, "SET search_path = acme", "SET search_path = beta; SELECT 1 / 0", "SELECT")
-        self.assertEqual((self.take_rows(), statuses), ([2, 0, 0], ["INTRANS"] * 2))
+            self.send(app, "SET search_path = acme", "SET search_path = public; SELECT 1 / 0", "SELECT")
+        self.assertEqual((self.take_rows(), statuses), ([2, 0, 0] if self.scope else [1, 1, 0], ["INTRANS"] * 2))
         self.assertEqual(tenant_of(lambda: django.db.connections.create_connection("default")), DEFAULT)
+
+    def test_a_callback_behind_a_pooler_can_roll_back(self) -> None:
+        def apply(connection: Any, entry: holdfast.Entry) -> None:
+            run_script(connection, entry)
+            transaction.on_commit(lambda: (connection.cursor().execute(INSERT), transaction.set_rollback(True)))
+
+        self.put_django_behind_a_pooler()
+        app = self.receiver(holdfast.DjangoDatabase(), apply)
+        self.send(app, f"SET search_path = acme; {INSERT}")
+        self.send(app, INSERT)
+        self.assertEqual(self.take_rows(), [2, 0, 0])
+
+
+class UndeclaredScopeTest(LastingTenantChecks, TenantCase):
+    scope = None
+
+
+class EntryScopeTest(PoolChecks, TenantCase):
+    scope = "entry"
+
+
+class ConnectionScopeTest(LastingTenantChecks, TenantCase):
+    scope = "connection"

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from . import _tables
 from ._causes import is_caused_by_write
-from ._database import LOCK_SECONDS, Application, Database, RepeatBatch, Source, Value
+from ._database import LOCK_SECONDS, Application, Database, Source, Value
 from ._errors import Error, Rejected, Unavailable
 from ._other_connections import OtherConnections
 from ._writes import Entry, Identity
@@ -30,6 +30,8 @@ DJANGO_COLUMNS = re.compile(
 
 
 class Commit(NamedTuple):
+    covered: int
+    """The number of entries that the database now has, counted from the first."""
     new: int
     """The number of entries that were applied."""
     lacks_confirmed: bool
@@ -43,6 +45,7 @@ class Applier:
         self._lock = threading.RLock()
         self._has_tables = False
         self._has_checked_schema = False
+        self._may_cache_tenant = False
         # Each commit sets this event and replaces it.
         self._committed = threading.Event()
 
@@ -73,25 +76,38 @@ class Applier:
     def commit(
         self, entries: Sequence[Entry], epoch: int, stream: str = "", confirmed: Identity | None = None
     ) -> Commit:
-        """Applies the new entries in one transaction. `confirmed` is a write that the database should have."""
+        """Applies the new entries. `confirmed` is a write that the database should have.
+
+        That takes one transaction, unless the database ends it early. Each remaining entry then gets its own.
+        """
+        first = self._commit_prefix(entries, epoch, stream, confirmed)
+        later = sum(self._commit_prefix([entry], epoch, stream, None).new for entry in entries[first.covered :])
+        return first._replace(covered=len(entries), new=first.new + later)
+
+    def _commit_prefix(self, entries: Sequence[Entry], epoch: int, stream: str, confirmed: Identity | None) -> Commit:
+        """Runs one transaction, which covers at least the first entry."""
         # A rejection can make a dead letter, so this is empty while the receiver works on its own tables.
         suspects: list[Entry] = []
 
         def work(database: Database, application: Application) -> Commit:
+            self._may_cache_tenant = database.may_cache_tenant
             highest_epoch = _tables.lock(database, epoch)
             lacks_confirmed = confirmed is not None and _tables.lacks(database, confirmed)
-            claim = _tables.Claim(database, entries)
+            claim, covered = _tables.Claim(database, entries), len(entries)
             if claim.new:
                 with self._other_connections.watching():
                     suspects[:] = claim.new
-                    database.apply_each(application, claim.new)
+                    applied = database.apply_each(application, claim.new)
                     suspects.clear()
+                if applied < len(claim.new):
+                    covered = entries.index(claim.new[applied])
+                    claim = _tables.Claim(database, entries[:covered])
                 # This comes last, so that a commit which gets past the guard cannot mark unapplied entries as applied.
                 claim.store()
             if stream and entries:
-                _tables.advance_stream(database, stream, entries[-1].position)
+                _tables.advance_stream(database, stream, entries[covered - 1].position)
             suspects[:] = claim.new
-            return Commit(len(claim.new), lacks_confirmed, highest_epoch)
+            return Commit(covered, len(claim.new), lacks_confirmed, highest_epoch)
 
         def write() -> Commit:
             outside = sys.exception()
@@ -106,12 +122,6 @@ class Applier:
             committed.set()
             return result
 
-        try:
-            return self._with_source(write)
-        except Unavailable as error:
-            if not isinstance(error.__cause__, RepeatBatch):
-                raise
-        suspects.clear()
         return self._with_source(write)
 
     def _run(self, work: Callable[[Database, Application], Value], *, is_writing: bool) -> Value:
@@ -144,6 +154,10 @@ class Applier:
                 self._warn_about_generated_columns()
             return action()
         except Rejected:
+            # The rollback may have undone a SET that the application has cached for this connection.
+            if self._may_cache_tenant:
+                with contextlib.suppress(Exception):
+                    self._disconnect()
             raise
         except Exception as error:
             with contextlib.suppress(Exception):

@@ -19,6 +19,9 @@ LOCK_SECONDS = 5
 class Database(Protocol):
     """SQLite or PostgreSQL, on one connection of its driver. Statements use `?` for their parameters."""
 
+    may_cache_tenant: bool
+    """Whether the application may remember a change of the session, which a rollback would undo."""
+
     def transaction(self, *, is_writing: bool) -> AbstractContextManager[object]:
         """The part of a transaction that is specific to the database. Use it inside `Source.run`."""
 
@@ -32,8 +35,10 @@ class Database(Protocol):
 
     def execute_many(self, statement: str, rows: Sequence[Sequence[object]]) -> None: ...
 
-    def apply_each(self, apply: Application, entries: Sequence[Entry]) -> None:
+    def apply_each(self, apply: Application, entries: Sequence[Entry]) -> int:
         """Calls `apply` for each entry, and checks the deferred constraints after each call.
+
+        Returns the number of calls, which is lower if the remaining entries need another transaction.
 
         A commit inside `apply` fails. If `apply` ends the transaction, this raises before the next entry.
         """
@@ -47,10 +52,6 @@ class Source(Protocol):
 
     def close(self) -> None:
         """Closes the connection that it has opened, if any. The next call of `run` connects again."""
-
-
-class RepeatBatch(Unavailable):
-    """The batch needs checks that this attempt has not made. The next attempt makes them."""
 
 
 def misuse(message: str) -> Unavailable:

@@ -24,6 +24,8 @@ VOLATILE = re.compile(
 
 
 class SQLite:
+    may_cache_tenant = False
+
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
 
@@ -69,7 +71,7 @@ class SQLite:
     def execute_many(self, statement: str, rows: Sequence[Sequence[object]]) -> None:
         self._connection.executemany(statement, rows)
 
-    def apply_each(self, apply: Application, entries: Sequence[Entry]) -> None:
+    def apply_each(self, apply: Application, entries: Sequence[Entry]) -> int:
         keys = ForeignKeys(self._connection, self.query) if self.query("PRAGMA foreign_keys") == [(1,)] else None
         # `with connection:` and executescript() commit too.
         is_denied = False
@@ -90,6 +92,7 @@ class SQLite:
                     keys.check()
             # This fails if SQLite has rolled back by itself, and a savepoint in `apply` has begun another transaction.
             self.query("RELEASE holdfast_batch")
+            return len(entries)
         finally:
             self._connection.set_authorizer(None)
             if is_denied:
