@@ -36,6 +36,7 @@ class AgentTest(ProgramTest):
             (0, ["-c", IS_TRACED]),
             (0, ["-m", "unittest", "test_python_receiver", "test_python_orms"]),
             (0, ["-m", "unittest", "test_python_tenants", "test_python_tenant_pools", "test_python_tenant_scopes"]),
+            (0, ["-m", "unittest", "test_python_tenant_settings"]),
             *[(seed, ["-m", "unittest", "test_python_service.ServiceTest"]) for seed in SEEDS],
         ]:
             with self.subTest(seed=seed, words=words):

@@ -32,7 +32,7 @@ def _server() -> str:
     unittest.addModuleCleanup(_server.cache_clear)
     with python_apps.connect(database) as connection:
         # The user acme can select the role beta, but does not have its privileges otherwise.
-        connection.execute("CREATE ROLE beta; CREATE ROLE acme NOINHERIT IN ROLE beta")
+        connection.execute("CREATE ROLE beta; CREATE ROLE acme LOGIN NOINHERIT IN ROLE beta")
         connection.execute("ALTER ROLE test SET log_statement = 'all'")
     return database
 

@@ -147,7 +147,7 @@ class Applier:
         """After a failure of the database, the next call connects again."""
         try:
             if not self._has_tables:
-                self._run(lambda database, _: database.create(_tables.TABLES), is_writing=True)
+                self._run(lambda database, _: database.prepare(_tables.TABLES), is_writing=True)
                 self._has_tables = True
             if not self._has_checked_schema:
                 self._has_checked_schema = True

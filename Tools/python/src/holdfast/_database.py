@@ -25,8 +25,8 @@ class Database(Protocol):
     def transaction(self, *, is_writing: bool) -> AbstractContextManager[object]:
         """The part of a transaction that is specific to the database. Use it inside `Source.run`."""
 
-    def create(self, tables: Mapping[str, str]) -> None:
-        """Creates the missing tables from their names and columns."""
+    def prepare(self, tables: Mapping[str, str]) -> None:
+        """Runs first on each connection, and creates the missing tables from their names and columns."""
 
     def generated_columns(self) -> list[str]:
         """The columns, as `table.column`, whose default comes from a sequence, the clock or a random number."""

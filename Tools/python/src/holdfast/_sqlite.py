@@ -51,7 +51,7 @@ class SQLite:
             if was_open:
                 self.query("BEGIN")
 
-    def create(self, tables: Mapping[str, str]) -> None:
+    def prepare(self, tables: Mapping[str, str]) -> None:
         for name, columns in tables.items():
             self.query(f"CREATE TABLE IF NOT EXISTS {name} ({columns})")
 
