@@ -81,7 +81,8 @@ class TenantCase(unittest.TestCase):
         return sqlalchemy.create_engine("postgresql+psycopg://", poolclass=kind, creator=pool.getconn)
 
     def receiver(self, source: Any, apply: Callable[..., object] = run_script) -> holdfast.Receiver:
-        return self.enterContext(contextlib.closing(holdfast.Receiver(source, apply, tenant_scope=self.scope)))
+        app = holdfast.Receiver(source, apply, tenant_scope=self.scope, excluded_columns=["trace.id"])
+        return self.enterContext(contextlib.closing(app))
 
     def receivers(self, apply: Callable[..., object] = run_script) -> Iterator[holdfast.Receiver]:
         for source in self.connect, self.engine("psycopg"), self.engine("psycopg2"), holdfast.DjangoDatabase():

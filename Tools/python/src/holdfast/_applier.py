@@ -2,11 +2,10 @@
 
 import contextlib
 import logging
-import re
 import sys
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
 from . import _tables
@@ -14,6 +13,7 @@ from ._causes import is_caused_by_write
 from ._database import LOCK_SECONDS, Application, Database, Source, Value
 from ._errors import Error, Rejected, Unavailable
 from ._other_connections import OtherConnections
+from ._sequences import Sequences
 from ._writes import Entry, Identity
 
 logger = logging.getLogger("holdfast")
@@ -22,11 +22,6 @@ logger = logging.getLogger("holdfast")
 POLL_SECONDS = 0.01
 HOLD_SECONDS_MAX = 20
 LISTED_COLUMNS_MAX = 200
-# Nearly every Django project has these tables, and cannot change their keys.
-DJANGO_COLUMNS = re.compile(
-    r"(django_(admin_log|content_type|flatpage|flatpage_sites|migrations|redirect|site)"
-    r"|auth_(group|group_permissions|permission|user|user_groups|user_user_permissions))\.id"
-)
 
 
 class Commit(NamedTuple):
@@ -39,8 +34,10 @@ class Commit(NamedTuple):
 
 
 class Applier:
-    def __init__(self, source: Source, other_connections: OtherConnections) -> None:
+    def __init__(self, source: Source, other_connections: OtherConnections, excluded_columns: Collection[str]) -> None:
         self._source, self._other_connections = source, other_connections
+        self._excluded_columns = excluded_columns
+        self._sequences = Sequences(excluded_columns)
         # The lock gives the source to one thread at a time. It is an RLock, because that knows its owner.
         self._lock = threading.RLock()
         self._has_tables = False
@@ -99,6 +96,7 @@ class Applier:
                     suspects[:] = claim.new
                     applied = database.apply_each(application, claim.new)
                     suspects.clear()
+                database.check_sequences(self._sequences)
                 if applied < len(claim.new):
                     covered = entries.index(claim.new[applied])
                     claim = _tables.Claim(database, entries[:covered])
@@ -168,15 +166,18 @@ class Applier:
         try:
             columns = sorted(self._run(lambda database, _: database.generated_columns(), is_writing=False))
         except Exception:
-            logger.warning("The check for generated keys has failed, and is repeated at the next start", exc_info=True)
+            logger.warning(
+                "The check for generated values has failed, and is repeated at the next start", exc_info=True
+            )
             return
-        columns = [name for name in columns if not DJANGO_COLUMNS.fullmatch(name)]
+        columns = [name for name in columns if name not in self._excluded_columns]
         if len(columns) > LISTED_COLUMNS_MAX:
             columns[LISTED_COLUMNS_MAX:] = [f"and {len(columns) - LISTED_COLUMNS_MAX} more"]
         if columns:
             logger.warning(
-                "These columns get generated IDs, times or random values, which can differ between regions: %s. "
-                "If 'apply' inserts into their tables, choose the values before you append, and put them in the write.",
+                "These columns get times or random values, which can differ between regions: %s. "
+                "If 'apply' inserts into their tables, choose the values before you append, and put them in the write. "
+                "If they may differ, name the columns in the Receiver's option excluded_columns.",
                 ", ".join(columns),
             )
 

@@ -5,6 +5,7 @@ from contextlib import AbstractContextManager
 from typing import Any, Protocol, TypeVar
 
 from ._errors import Unavailable
+from ._sequences import Sequences
 from ._writes import Entry
 
 Value = TypeVar("Value")
@@ -29,7 +30,7 @@ class Database(Protocol):
         """Runs first on each connection, and creates the missing tables from their names and columns."""
 
     def generated_columns(self) -> list[str]:
-        """The columns, as `table.column`, whose default comes from a sequence, the clock or a random number."""
+        """The columns, as `table.column`, whose default comes from the clock or a random number."""
 
     def query(self, statement: str, *parameters: object) -> list[Any]: ...
 
@@ -42,6 +43,9 @@ class Database(Protocol):
 
         A commit inside `apply` fails. If `apply` ends the transaction, this raises before the next entry.
         """
+
+    def check_sequences(self, sequences: Sequences) -> None:
+        """Raises if the entries have drawn from one of these sequences. Call it after `apply_each`."""
 
 
 class Source(Protocol):

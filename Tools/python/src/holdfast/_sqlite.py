@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from ._database import ENDED_TRANSACTION, Application, misuse
+from ._sequences import Sequences
 from ._sqlite_foreign_keys import ForeignKeys
 from ._writes import Entry
 
@@ -56,8 +57,10 @@ class SQLite:
             self.query(f"CREATE TABLE IF NOT EXISTS {name} ({columns})")
 
     def generated_columns(self) -> list[str]:
-        # Row IDs are not among them, because a rollback takes them back, even with AUTOINCREMENT.
         return [str(name) for name, default in self.query(DEFAULTS) if VOLATILE.search(str(default))]
+
+    def check_sequences(self, sequences: Sequences) -> None:
+        """SQLite has no sequences. A rollback takes row IDs back, even with AUTOINCREMENT."""
 
     def query(self, statement: str, *parameters: object) -> list[Any]:
         try:
