@@ -14,6 +14,7 @@ from typing import Any
 
 import django
 import holdfast
+import httpx
 import python_apps
 import sqlalchemy
 from django.db import connections, models, transaction
@@ -82,8 +83,14 @@ class ORMChecks:
                 finally:
                     self.doCleanups()
 
-    def receiver(self, source: object, apply: Callable[[Any, holdfast.Entry], object]) -> holdfast.Receiver:
-        return self.enterContext(contextlib.closing(holdfast.Receiver(source, apply)))
+    def receiver(self, source: object, apply: Callable[..., object], **options: Any) -> holdfast.Receiver:
+        return self.enterContext(contextlib.closing(holdfast.Receiver(source, apply, **options)))
+
+    def refusal(self, app: holdfast.Receiver, body: bytes) -> str:
+        with httpx.Client(transport=httpx.WSGITransport(app)) as client:
+            response = client.post("http://127.0.0.1/", content=body)
+        self.assertEqual(response.status_code, 503)
+        return response.text
 
     def effects(self) -> list[int]:
         return [value for (value,) in self.observer.execute("SELECT value FROM effects ORDER BY number")]
@@ -190,6 +197,7 @@ class SQLAlchemyTest(ORMChecks, unittest.TestCase):
             lambda session, _: session.connection().commit(),
             lambda session, _: session.execute(sqlalchemy.text("COMMIT")),
             lambda *call: self.record(self.enterContext(orm.Session(engine)), call[1]),
+            lambda *_: orm.Session(engine).add(Effect(number=9, value=9)),
         ]
 
     def test_a_listener_selects_the_tenant_of_each_entry(self) -> None:
@@ -223,18 +231,47 @@ class SQLAlchemyTest(ORMChecks, unittest.TestCase):
         """
         self.assertEqual(output_of(program), "200 OK\n")
 
-    def test_a_commit_beside_a_plain_connection_gets_a_warning(self) -> None:
-        engine = sqlalchemy.create_engine("sqlite://")
-        app = self.receiver(lambda: python_apps.connect(":memory:"), lambda *_: orm_commit())
+    def test_another_engine_is_refused_before_its_statement_unless_it_is_excluded(self) -> None:
+        def insert(*_: object) -> None:
+            other.execute(sqlalchemy.text("INSERT INTO effects VALUES (NULL, NULL)"))
 
-        def orm_commit() -> None:
-            with engine.begin():
-                pass
+        def swallow(*_: object) -> None:
+            with contextlib.suppress(Exception):
+                insert()
 
-        with self.assertLogs("holdfast") as log:
-            post(app, batch([1, 2]))
-        engine.dispose()
-        self.assertEqual(["through SQLAlchemy" in line for line in log.output], [True])
+        def fail_later(*_: object) -> None:
+            swallow()
+            raise ValueError
+
+        def add(*_: object) -> None:
+            other.add(Effect(number=9, value=9))
+
+        path = f"{self.enterContext(tempfile.TemporaryDirectory())}/other.sqlite"
+        own, engine = sqlalchemy.create_engine("sqlite://"), sqlalchemy.create_engine(f"sqlite:///{path}")
+        self.addCleanup(own.dispose)
+        self.addCleanup(engine.dispose)
+        # The transaction of this session is older than the batches.
+        other = self.enterContext(orm.Session(engine))
+        other.execute(sqlalchemy.text(SCHEMA))
+        for source, remedy in (own, "Use only the session"), (lambda: python_apps.connect(":memory:"), "that engine"):
+            for apply in insert, swallow, fail_later, add:
+                text = self.refusal(self.receiver(source, apply, excluded_databases=["unrelated"]), batch([1, 2]))
+                self.assertRegex(text, f"{remedy}.*{re.escape(f'excluded_databases={[path]}')}")
+                self.assertEqual(other.query(Effect).count(), 0)
+            self.assertEqual(post(self.receiver(source, insert, excluded_databases=[path]), batch([1, 2])), 200)
+            self.assertEqual(other.query(Effect).delete(), 2)
+
+    def test_an_engine_is_watched_even_if_sqlalchemy_is_imported_after_the_receiver_was_created(self) -> None:
+        program = f"""
+            import io, logging, sqlite3, holdfast
+            logging.disable()
+            app = holdfast.Receiver(sqlite3.connect(":memory:"), lambda *_: other.exec_driver_sql("SELECT 1"))
+            import sqlalchemy
+            other = sqlalchemy.create_engine("sqlite://").connect()
+            request = {{"REQUEST_METHOD": "POST", "wsgi.input": io.BytesIO({batch([1])}), "wsgi.input_terminated": 1}}
+            print(b"excluded_databases=['sqlite']" in app(request, lambda *_: None)[0])
+        """
+        self.assertEqual(output_of(program), "True\n")
 
 
 class DjangoTest(ORMChecks, unittest.TestCase):
@@ -264,16 +301,26 @@ class DjangoTest(ORMChecks, unittest.TestCase):
             lambda connection, _: connection.cursor().execute("COMMIT"),
         ]
 
-    def test_a_write_beside_a_plain_connection_gets_a_warning(self) -> None:
-        self.addCleanup(connections.close_all)
-        app = self.receiver(
-            lambda: python_apps.connect(":memory:"), lambda *_: connections["sqlite"].cursor().execute("ANALYZE")
-        )
-        with self.assertLogs("holdfast") as log:
-            post(app, batch([1, 2]))
-        self.assertEqual(["through Django" in line for line in log.output], [True])
+    def test_another_alias_is_refused_before_its_statement_unless_it_is_excluded(self) -> None:
+        def apply(*_: object) -> None:
+            with contextlib.suppress(Exception):
+                connections["sqlite"].cursor().execute("INSERT INTO effects VALUES (NULL, 1)")
 
-    def test_a_read_from_a_replica_gets_a_warning_and_the_router_of_the_guide_avoids_it(self) -> None:
+        self.addCleanup(connections.close_all)
+        self.observer = self.enterContext(contextlib.closing(python_apps.connect(DATABASES["sqlite"])))
+        for source, remedy in [
+            (lambda: python_apps.connect(":memory:"), "holdfast.DjangoDatabase('sqlite')"),
+            (holdfast.DjangoDatabase("postgres"), "using('postgres')"),
+        ]:
+            self.observer.executescript(f"DROP TABLE IF EXISTS effects; {SCHEMA}")
+            text = self.refusal(self.receiver(source, apply), batch([1], origin="alias"))
+            self.assertIn(remedy, text)
+            self.assertIn("excluded_databases=['sqlite']", text)
+            self.assertEqual(self.effects(), [])
+            app = self.receiver(source, apply, excluded_databases=["sqlite"])
+            self.assertEqual((post(app, batch([1], origin="alias")), self.effects()), (200, [1]))
+
+    def test_a_read_from_a_replica_is_refused_and_the_router_of_the_guide_avoids_it(self) -> None:
         class AlwaysReplica:
             def db_for_read(self, model: object, **hints: object) -> str:
                 return "replica"
@@ -290,9 +337,9 @@ class DjangoTest(ORMChecks, unittest.TestCase):
         app = self.receiver(holdfast.DjangoDatabase(), deposit)
         with override_settings(DATABASE_ROUTERS=[names["ReplicaRouter"]()]), self.assertNoLogs("holdfast"):
             self.assertEqual((post(app, batch(range(5), origin="router")), self.effects()), (200, [6]))
-        with override_settings(DATABASE_ROUTERS=[AlwaysReplica()]), self.assertLogs("holdfast") as log:
-            post(app, batch([5, 6], origin="router"))
-        self.assertEqual(["'replica'" in line and "router" in line for line in log.output], [True])
+        with override_settings(DATABASE_ROUTERS=[AlwaysReplica()]):
+            self.assertRegex(self.refusal(app, batch([5, 6], origin="router")), "'replica'.*router")
+        self.assertEqual(self.effects(), [6])
 
     def test_a_failing_callback_affects_neither_its_batch_nor_the_other_callbacks(self) -> None:
         def check(source: object) -> None:

@@ -15,6 +15,8 @@ Application = Callable[[Entry], object]
 
 # How long a batch waits for a lock that another thread or worker holds.
 LOCK_SECONDS = 5
+# This execution option marks the connection of SQLAlchemy that runs the batch.
+OWN_CONNECTION_OPTION = "holdfast_runs_batch"
 
 
 class Database(Protocol):

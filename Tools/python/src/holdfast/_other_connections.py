@@ -1,79 +1,122 @@
-"""Notices if `apply` uses an ORM on a connection that is not the batch's.
+"""Refuses a batch if `apply` uses an ORM on a connection that is not the batch's.
 
-A second connection of the receiver's own engine is refused. Any other gets only a warning, because it may belong to an
-unrelated database.
+A read there misses the earlier entries of the batch, which loses updates, and each retry repeats a write there.
 """
 
 import contextlib
-import logging
 import sys
 import threading
-from collections.abc import Callable, Iterator, Mapping
-from typing import Any
+from collections.abc import Callable, Collection, Iterator, Mapping
+from typing import Any, NoReturn
 
-from ._database import misuse
+from ._database import OWN_CONNECTION_OPTION, misuse
+from ._errors import Unavailable
 from ._sources import Connectable, DjangoDatabase
 
-logger = logging.getLogger("holdfast")
-
-# The watcher of each thread that is applying a batch. All greenlets would share a threading.local that is older than
+# The watch of each thread that is applying a batch. All greenlets would share a threading.local that is older than
 # gevent's patch, and a task that `apply` starts would inherit a ContextVar.
-_watchers: dict[int, "OtherConnections"] = {}
+_watches: dict[int, "_Watch"] = {}
 
 
 class OtherConnections:
-    def __init__(self, own: Connectable) -> None:
-        self._own = own
-        self._reported: set[str] = set()
-        if (module := sys.modules.get("sqlalchemy")) and not module.event.contains(module.engine.Engine, *_LISTENER):
-            module.event.listen(module.engine.Engine, *_LISTENER)
+    def __init__(self, own: Connectable, excluded: Collection[str]) -> None:
+        self._own, self._excluded = own, excluded
+        # Adding a listener is safest before other threads use SQLAlchemy.
+        _listen_to_sqlalchemy()
 
     @contextlib.contextmanager
     def watching(self) -> Iterator[None]:
-        thread = threading.get_ident()
+        _listen_to_sqlalchemy()
+        thread, watch = threading.get_ident(), _Watch(self._own, self._excluded)
         with contextlib.ExitStack() as wrappers:
             if "django.db" in sys.modules and sys.modules["django.conf"].settings.configured:
                 for connection in sys.modules["django.db"].connections.all():
-                    if DjangoDatabase(connection.alias) != self._own:
-                        wrappers.enter_context(connection.execute_wrapper(self._on_django_statement))
+                    if DjangoDatabase(connection.alias) != self._own and connection.alias not in self._excluded:
+                        wrappers.enter_context(connection.execute_wrapper(watch.on_django_statement))
             try:
-                _watchers[thread] = self
+                _watches[thread] = watch
                 yield
+            except Exception:
+                # `apply` may have caught the refusal, and failed for lack of the statement's result.
+                if watch.refusal is None:
+                    raise
             finally:
-                _watchers.pop(thread, None)
+                _watches.pop(thread, None)
+        if watch.refusal is not None:
+            raise watch.refusal
 
-    def on_sqlalchemy_begin(self, engine: Any) -> None:
+
+class _Watch:
+    """The calls of `apply` in one transaction. A refused statement does not run."""
+
+    def __init__(self, own: Connectable, excluded: Collection[str]) -> None:
+        self._own, self._excluded = own, excluded
+        self.refusal: Unavailable | None = None
+
+    def on_sqlalchemy_use(self, bind: Any) -> None:
+        """`bind` is an engine or a connection."""
+        if bind.get_execution_options().get(OWN_CONNECTION_OPTION):
+            return
+        engine = bind.engine
         if engine.pool is getattr(self._own, "pool", None):
-            raise misuse("'apply' must use the session that it is given. Another is outside the batch's transaction.")
-        self._warn(
-            "another connection through SQLAlchemy",
-            "Give the receiver the engine, and use only the session that 'apply' gets.",
+            self._refuse("'apply' must use the session that it is given. Another is outside the batch's transaction.")
+        if (name := engine.url.database or engine.name) in self._excluded:
+            return
+        remedy = "Use only the session that 'apply' gets, and do not commit it."
+        if not hasattr(self._own, "raw_connection"):
+            remedy = f"Give the Receiver that engine instead of its current database. {remedy}"
+        self._refuse_database(name, "SQLAlchemy", remedy)
+
+    def on_django_statement(
+        self, _execute: Callable[..., Any], _sql: str, _parameters: object, _many: bool, context: Mapping[str, Any]
+    ) -> NoReturn:
+        alias = context["connection"].alias
+        if isinstance(self._own, DjangoDatabase):
+            own = self._own.alias
+            remedy = (
+                f"Call using({own!r}), or make your database router return {own!r} whenever "
+                f"django.db.transaction.get_connection({own!r}).in_atomic_block is true."
+            )
+        else:
+            remedy = f"Give the Receiver holdfast.DjangoDatabase({alias!r}) instead of its current database."
+        self._refuse_database(alias, "Django", remedy)
+
+    def _refuse_database(self, name: str, library: str, remedy: str) -> NoReturn:
+        self._refuse(
+            f"'apply' has used the database {name!r} through {library}, outside the transaction of its batch. A read "
+            f"there misses the batch's earlier entries, and a retry repeats a write there. {remedy} If that database "
+            f"holds no replicated data, add it to the Receiver's option: excluded_databases={[name]}."
         )
 
-    def _on_django_statement(
-        self, execute: Callable[..., Any], sql: str, parameters: object, many: bool, context: Mapping[str, Any]
-    ) -> Any:
-        if isinstance(self._own, DjangoDatabase):
-            remedy = f"Make your database router return '{self._own.alias}' inside a transaction, or call using()."
-        else:
-            remedy = "Give the receiver holdfast.DjangoDatabase(alias) instead of a connection."
-        self._warn(f"the database '{context['connection'].alias}' through Django", remedy)
-        return execute(sql, parameters, many, context)
-
-    def _warn(self, connection: str, remedy: str) -> None:
-        if connection not in self._reported:
-            self._reported.add(connection)
-            logger.warning(
-                "'apply' has used %s, outside the transaction of its batch. A read there misses the batch's earlier "
-                "entries, which can lose updates, and a retry repeats a write there. %s",
-                connection,
-                remedy,
-            )
+    def _refuse(self, message: str) -> NoReturn:
+        self.refusal = self.refusal or misuse(message)
+        raise self.refusal
 
 
-def _on_sqlalchemy_begin(connection: Any) -> None:
-    if watcher := _watchers.get(threading.get_ident()):
-        watcher.on_sqlalchemy_begin(connection.engine)
+def _on_statement(connection: Any, *_: object) -> None:
+    if watch := _watches.get(threading.get_ident()):
+        watch.on_sqlalchemy_use(connection)
 
 
-_LISTENER = ("begin", _on_sqlalchemy_begin)
+def _on_attach(session: Any, instance: object) -> None:
+    """An object that is added to another session causes no statement, and would be lost without an error."""
+    if watch := _watches.get(threading.get_ident()):
+        try:
+            bind = session.get_bind(type(instance))
+        except Exception:  # noqa: BLE001
+            # The session has no database, or needs more to choose one. Its statements are still watched.
+            return
+        watch.on_sqlalchemy_use(bind)
+
+
+def _listen_to_sqlalchemy() -> None:
+    """SQLAlchemy is optional, and the application may import it after it has created the receiver."""
+    # The event `begin` would miss a session whose transaction is older than the batch.
+    for module, target, name, listener in [
+        ("sqlalchemy.engine", "Engine", "before_cursor_execute", _on_statement),
+        ("sqlalchemy.orm", "Session", "before_attach", _on_attach),
+    ]:
+        if kind := getattr(sys.modules.get(module), target, None):
+            event = sys.modules["sqlalchemy.event"]
+            if not event.contains(kind, name, listener):
+                event.listen(kind, name, listener)
