@@ -114,6 +114,18 @@ class PoolChecks:
                 self.send(app, "SET search_path = acme")
             self.assertEqual(len(set(backends)), 1)
 
+    def test_the_schema_translation_of_a_session_ends_with_its_entry(self) -> None:
+        def apply(session: Any, entry: holdfast.Entry) -> None:
+            if entry.value:
+                session.connection(execution_options={"schema_translate_map": {None: entry.value.decode()}})
+            session.execute(users.insert().values(role=""))
+
+        users = sqlalchemy.Table("users", sqlalchemy.MetaData(), sqlalchemy.Column("role"))
+        app = self.receiver(self.engine("psycopg").execution_options(schema_translate_map={None: "beta"}), apply)
+        self.send(app, "acme", "", "acme")
+        self.send(app, "")
+        self.assertEqual(self.take_rows(), [2, 2, 0])
+
     def test_no_setting_of_apply_reaches_the_pool_of_an_engine(self) -> None:
         engine = self.engine("psycopg")
         self.send(self.receiver(engine), "SET app.user_name = 'ann'")
