@@ -31,13 +31,14 @@ USER_FUNCTIONS = f"""
     AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (pg_proc.tableoid, pg_proc.oid, 'e'))
 """
 # Replacing an object gives its row another xmin. Objects that are never replaced get by with a cheaper index lookup.
-ANY_CHANGE, NEWEST = "sum(xmin::text::bigint)", "max(oid)"
+ANY_CHANGE = f"SELECT sum(xmin::text::bigint) FROM {{}} WHERE {IS_USER_OBJECT}"
+NEWEST = "SELECT oid FROM {} ORDER BY oid DESC LIMIT 1"
 
 
 class Catalog(NamedTuple):
     # A query for the stored expressions.
     trees: str
-    # An aggregate that changes with them.
+    # A query whose result changes with them, with a placeholder for the catalog's name.
     version: str | None
 
 
@@ -78,11 +79,7 @@ class SchemaSettings:
                 ", ".join(hidden),
             )
         self._catalogs = readable
-        parts = [
-            f", (SELECT {version} FROM {name} WHERE {IS_USER_OBJECT})"
-            for name in readable
-            if (version := CATALOGS[name].version)
-        ]
+        parts = [f", ({version.format(name)})" for name in readable if (version := CATALOGS[name].version)]
         self.version_column = f"ROW({len(readable)}{''.join(parts)})::text"
         [(version,)] = query(f"SELECT {self.version_column}")
         self.update(query, version)
