@@ -3,8 +3,10 @@
 import contextlib
 from typing import Any
 
+import holdfast
 import psycopg
 import sqlalchemy
+from django.db import transaction
 from python_servers import pgbouncer
 from python_tenants import INSERT, TenantCase, driver_cursor
 
@@ -121,6 +123,17 @@ class UndeclaredScopeTest(LocalSettingChecks, TenantCase):
 
 class EntryScopeTest(LocalSettingChecks, TenantCase):
     scope = "entry"
+
+    def test_no_entry_inherits_the_setting_of_a_callback(self) -> None:
+        def apply(connection: Any, entry: holdfast.Entry) -> None:
+            connection.cursor().execute(INSERT)
+            transaction.on_commit(lambda: connection.cursor().execute("SET app.tenant = 'acme'"))
+
+        self.observer.execute(DEFAULT)
+        app = self.receiver(holdfast.DjangoDatabase(), apply)
+        self.send(app, "")
+        self.send(app, "", "")
+        self.assertEqual(self.take_tenants(), [None, "", ""])
 
     def test_a_running_receiver_finds_the_setting_wherever_a_migration_reads_it(self) -> None:
         app = self.receiver(lambda: psycopg.connect(self.database, client_encoding="LATIN1"))
