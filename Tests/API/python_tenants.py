@@ -3,6 +3,7 @@
 import contextlib
 import functools
 import itertools
+import logging
 import pathlib
 import re
 import unittest
@@ -19,6 +20,9 @@ import python_apps
 import sqlalchemy
 from python_servers import pgbouncer, postgres
 from test_python_receiver import post, run_script, scripts
+
+# The pool warns about each connection that it replaces.
+logging.getLogger("psycopg.pool").addHandler(logging.NullHandler())
 
 SCHEMAS = ("acme", "beta", "public")
 INSERT = "INSERT INTO users DEFAULT VALUES"

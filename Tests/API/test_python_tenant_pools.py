@@ -2,7 +2,6 @@
 
 import contextlib
 import itertools
-import logging
 from collections.abc import Callable
 from typing import Any
 from unittest import mock
@@ -15,9 +14,6 @@ from django.db import transaction
 from python_servers import pgbouncer
 from python_tenants import INSERT, TenantCase, driver_cursor
 from test_python_receiver import post, run_script, scripts
-
-# The pool warns about each connection that it replaces.
-logging.getLogger("psycopg.pool").addHandler(logging.NullHandler())
 
 DEFAULT = ("test", "test", '"$user", public')
 SELECTIONS = (
