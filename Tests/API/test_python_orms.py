@@ -261,6 +261,21 @@ class SQLAlchemyTest(ORMChecks, unittest.TestCase):
             self.assertEqual(post(self.receiver(source, insert, excluded_databases=[path]), batch([1, 2])), 200)
             self.assertEqual(other.query(Effect).delete(), 2)
 
+    def test_an_engine_can_wrap_the_connection_of_the_batch(self) -> None:
+        def apply(_: object, entry: holdfast.Entry) -> None:
+            with orm.Session(wrapper) as session:
+                self.record(session, entry)
+                session.commit()
+
+        self.observer = self.enterContext(python_apps.connect(DATABASES["postgres"]))
+        self.observer.execute(f"DROP TABLE IF EXISTS effects; {SCHEMA}")
+        engine = sqlalchemy.create_engine(python_apps.sqlalchemy_url(DATABASES["postgres"]))
+        self.addCleanup(engine.dispose)
+        wrapper = self.enterContext(engine.connect())
+        wrapper.begin()
+        app = self.receiver(wrapper.connection.driver_connection, apply)
+        self.assertEqual((post(app, batch([1, 2], origin="wrapper")), self.effects()), (200, [1, 2]))
+
     def test_an_engine_is_watched_even_if_sqlalchemy_is_imported_after_the_receiver_was_created(self) -> None:
         program = f"""
             import io, logging, sqlite3, holdfast
@@ -319,6 +334,14 @@ class DjangoTest(ORMChecks, unittest.TestCase):
             self.assertEqual(self.effects(), [])
             app = self.receiver(source, apply, excluded_databases=["sqlite"])
             self.assertEqual((post(app, batch([1], origin="alias")), self.effects()), (200, [1]))
+
+    def test_an_alias_can_wrap_the_connection_of_the_batch(self) -> None:
+        self.addCleanup(connections.close_all)
+        self.observer, wrapper = self.enterContext(python_apps.connect(DATABASES["postgres"])), connections["postgres"]
+        self.observer.execute(f"DROP TABLE IF EXISTS effects; {SCHEMA}")
+        wrapper.ensure_connection()
+        app = self.receiver(wrapper.connection, lambda _, entry: self.record(wrapper, entry))
+        self.assertEqual((post(app, batch([1, 2], origin="own alias")), self.effects()), (200, [1, 2]))
 
     def test_a_read_from_a_replica_is_refused_and_the_router_of_the_guide_avoids_it(self) -> None:
         class AlwaysReplica:

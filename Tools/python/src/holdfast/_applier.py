@@ -92,7 +92,7 @@ class Applier:
             lacks_confirmed = confirmed is not None and _tables.lacks(database, confirmed)
             claim, covered = _tables.Claim(database, entries), len(entries)
             if claim.new:
-                with self._other_connections.watching():
+                with self._other_connections.watching(database):
                     suspects[:] = claim.new
                     applied = database.apply_each(application, claim.new)
                     suspects.clear()

@@ -15,8 +15,6 @@ Application = Callable[[Entry], object]
 
 # How long a batch waits for a lock that another thread or worker holds.
 LOCK_SECONDS = 5
-# This execution option marks the connection of SQLAlchemy that runs the batch.
-OWN_CONNECTION_OPTION = "holdfast_runs_batch"
 
 
 class Database(Protocol):
@@ -24,6 +22,9 @@ class Database(Protocol):
 
     may_cache_tenant: bool
     """Whether the application may remember a change of the session, which a rollback would undo."""
+
+    def runs_on(self, connection: object) -> bool:
+        """Whether that is the driver's connection of this database."""
 
     def transaction(self, *, is_writing: bool) -> AbstractContextManager[object]:
         """The part of a transaction that is specific to the database. Use it inside `Source.run`."""

@@ -9,7 +9,7 @@ import threading
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, NoReturn
 
-from ._database import OWN_CONNECTION_OPTION, misuse
+from ._database import Database, misuse
 from ._errors import Unavailable
 from ._sources import Connectable, DjangoDatabase
 
@@ -25,9 +25,9 @@ class OtherConnections:
         _listen_to_sqlalchemy()
 
     @contextlib.contextmanager
-    def watching(self) -> Iterator[None]:
+    def watching(self, database: Database) -> Iterator[None]:
         _listen_to_sqlalchemy()
-        thread, watch = threading.get_ident(), _Watch(self._own, self._excluded)
+        thread, watch = threading.get_ident(), _Watch(self._own, database, self._excluded)
         with contextlib.ExitStack() as wrappers:
             if "django.db" in sys.modules and sys.modules["django.conf"].settings.configured:
                 for connection in sys.modules["django.db"].connections.all():
@@ -49,15 +49,15 @@ class OtherConnections:
 class _Watch:
     """The calls of `apply` in one transaction. A refused statement does not run."""
 
-    def __init__(self, own: Connectable, excluded: Collection[str]) -> None:
-        self._own, self._excluded = own, excluded
+    def __init__(self, own: Connectable, database: Database, excluded: Collection[str]) -> None:
+        self._own, self._database, self._excluded = own, database, excluded
         self.refusal: Unavailable | None = None
 
     def on_sqlalchemy_use(self, bind: Any) -> None:
         """`bind` is an engine or a connection."""
-        if bind.get_execution_options().get(OWN_CONNECTION_OPTION):
-            return
         engine = bind.engine
+        if bind is not engine and self._database.runs_on(bind.connection.driver_connection):
+            return
         if engine.pool is getattr(self._own, "pool", None):
             self._refuse("'apply' must use the session that it is given. Another is outside the batch's transaction.")
         if (name := engine.url.database or engine.name) in self._excluded:
@@ -68,8 +68,10 @@ class _Watch:
         self._refuse_database(name, "SQLAlchemy", remedy)
 
     def on_django_statement(
-        self, _execute: Callable[..., Any], _sql: str, _parameters: object, _many: bool, context: Mapping[str, Any]
-    ) -> NoReturn:
+        self, execute: Callable[..., Any], sql: str, parameters: object, many: bool, context: Mapping[str, Any]
+    ) -> Any:
+        if self._database.runs_on(context["connection"].connection):
+            return execute(sql, parameters, many, context)
         alias = context["connection"].alias
         if isinstance(self._own, DjangoDatabase):
             own = self._own.alias

@@ -30,6 +30,9 @@ class SQLite:
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
 
+    def runs_on(self, connection: object) -> bool:
+        return connection is self._connection
+
     @contextlib.contextmanager
     def transaction(self, *, is_writing: bool) -> Iterator[None]:
         # An ORM, or sqlite3 with autocommit=False, has begun a transaction and expects to find one afterwards. That
