@@ -10,8 +10,10 @@ sys.path.append(str(ROOT / "Tests/Histories"))
 
 from actions import ACTIONS
 from entries import Arrival, Queue, Write
+from generator import generate
 from history import Outcome
 from inventory import UNCHANGING, routes, subcommands
+from marks import Marks
 from oracle import Deletion, Oracle, Requeue
 
 OLD, NEW = Write(1, "a", "put", 8), Write(2, "a", "put", 8)
@@ -19,6 +21,13 @@ OLD, NEW = Write(1, "a", "put", 8), Write(2, "a", "put", 8)
 
 def sample(count: int) -> range:
     return range(SEED * 100 + 100, SEED * 100 + 100 + count)
+
+
+def first_seed_with(actions: set[str]) -> int:
+    """Any new action changes the steps of all seeds, so a fixed number would soon lose its purpose."""
+    return next(
+        seed for seed in range(10_000) if actions <= {step.action for step in generate("local", seed, 24).steps}
+    )
 
 
 class HistoryTest(ProgramTest):
@@ -36,7 +45,8 @@ class HistoryTest(ProgramTest):
         self.assertEqual(UNCHANGING - commands, set())
 
     def test_a_local_node_keeps_its_promises(self) -> None:
-        self.play("local", [8, *sample(4)])
+        rollbacks = {"roll back a region", "roll back the store past a failover", "roll back a region and the store"}
+        self.play("local", [first_seed_with(rollbacks), *sample(4)])
 
     def test_replicas_keep_their_promises(self) -> None:
         self.play("replicas", sample(1))
@@ -94,3 +104,29 @@ class OracleTest(unittest.TestCase):
         self.oracle.check_mark("eu", is_marked=True, has_log=False)
         self.oracle.check_mark("eu", is_marked=False, has_log=True)
         self.assertEqual(list(self.outcome.violations), ["a resync mark disappears"])
+
+
+class MarksTest(unittest.TestCase):
+    def setUp(self) -> None:
+        self.outcome = Outcome()
+        self.marks = Marks(self.outcome)
+        self.marks.losses["eu"].lost = {NEW}
+
+    def violations(self, content: set[Write], marked: set[str]) -> list[str]:
+        self.marks.check_end({"eu": content}, marked)
+        return list(self.outcome.violations)
+
+    def test_a_region_that_lacks_a_lost_write_needs_a_mark(self) -> None:
+        self.assertEqual(self.violations({OLD, NEW}, set()), [])
+        self.assertEqual(self.violations({OLD}, {"eu"}), [])
+        self.assertEqual(self.violations({OLD}, {"ap"}), ["a region lacks writes after going back, but has no mark"])
+
+    def test_a_hidden_loss_does_not_excuse_a_later_one(self) -> None:
+        self.marks.losses["eu"].hide()
+        self.assertEqual(self.violations({OLD}, set()), [])
+        self.marks.losses["eu"].lost.add(OLD)
+        self.assertEqual(self.violations(set(), set()), ["a region lacks writes after going back, but has no mark"])
+
+    def test_a_mark_is_new_again_after_it_was_cleared(self) -> None:
+        found = [self.marks.new(marked) for marked in [{"eu"}, {"eu", "ap"}, {"ap"}, {"eu", "ap"}]]
+        self.assertEqual(found, [{"eu"}, {"ap"}, set(), {"eu"}])

@@ -60,5 +60,4 @@ class Queue:
 
     def at(self, ranges: list[Row]) -> dict[int, Write]:
         """The writes in the ranges of positions that a plan or `lost` has listed."""
-        held = self.held
-        return {n: held[n] for row in ranges for n in range(row["first"], row["last"] + 1) if n in held}
+        return {n: write for n, write in self.held.items() if any(row["first"] <= n <= row["last"] for row in ranges)}

@@ -4,7 +4,7 @@ from actions.copies import check_backup, finish_readers
 from actions.write_ahead import rebuild_databases
 from actions.writes import append_to
 from commands import Subcommand
-from deployment import REGIONS, wait_for
+from deployment import REGIONS, holds_within, wait_for
 from receiver import Mode
 from session import Session
 
@@ -23,12 +23,26 @@ def heal(session: Session) -> None:
     wait_for("appends keep failing", lambda: _is_drained(session) and append_to(session, session.secondaries(), 1))
     wait_for("the queues do not drain", lambda: _is_drained(session), world.regions)
     world.audit()
+    _check_losses(session)
     if world.has_log:
         contents = {region: session.deployment.receivers[region].database.writes for region in world.regions()}
         if len(set(map(tuple, contents.values()))) > 1:
             session.outcome.violate("the databases differ", contents)
     if session.deployment.is_replicated:
         _compare_replicas(session)
+
+
+def _check_losses(session: Session) -> None:
+    world = session.world
+
+    def are_reported() -> bool:
+        return not world.marks.unreported(world.contents(), world.marked_regions())
+
+    if not are_reported():
+        # The primary gets no batches, so only a probe can ask it. Probes have been a quarter of an hour apart so far.
+        session.run("POST /configure", body={"automaticFailover": False, "suspectAfterMs": 2000})
+        holds_within(60, are_reported)
+    world.marks.check_end(world.contents(), world.marked_regions())
 
 
 def _back_up(session: Session) -> bool:

@@ -13,6 +13,8 @@ The histories check these properties, here and in the actions:
   was not in the queue.
 - The store gives no two writes the same identity, and a resync mark lasts until it is cleared, also through a move. A
   move marks its source.
+- A region that lacks writes because it or the store has gone back is marked, and no mark appears without a cause.
+  `marks.py` has the details. A planned move of a store keeps its epoch.
 - A move that stopped at a limit can be repeated, and a retry queues a dead letter if one fits.
 - The command that a plan prints removes no more than the plan listed.
 - No two regions hold a lease at once, and a restore does not give the lease to a former primary.
@@ -63,6 +65,7 @@ class Notices:
     resent: set[Write] = dataclasses.field(default_factory=set)
     requeues: list[Requeue] = dataclasses.field(default_factory=list)
     clears_mark: bool = False
+    may_mark: bool = False
 
 
 class Account:
@@ -83,12 +86,18 @@ class Account:
         self.may_overflow = False  # The user has asked for dropOldest.
         self.is_marked = False
         self.was_moved_from = False  # A move marks its source, and that mark is not passed on to a target.
+        self.has_had_loss = False  # There has been a cause for a mark that a move does pass on.
         self.arrivals_seen = 0
         self.restart_order()
+
+    def expect_mark(self) -> None:
+        """Notes that the region may have lost writes during this step."""
+        self.notices.may_mark = self.has_had_loss = True
 
     def go_back(self) -> None:
         """Follows a restore, which brings back the writes that were deleted or overtaken since the backup."""
         self.queue, self.deleted, self.notices, self.is_marked = Queue(), {}, Notices(), False
+        self.expect_mark()
         self.restart_order()
 
     def restart_order(self) -> None:

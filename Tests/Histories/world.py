@@ -1,5 +1,6 @@
 """The state that the steps of a history share, and the reads with which a user can observe the deployment."""
 
+import collections
 import itertools
 import os
 import random
@@ -12,7 +13,9 @@ from deployment import REGIONS, SPARE, Deployment, wait_for
 from entries import Queue, Write
 from harness import tool
 from history import History, Outcome
+from marks import Marks
 from oracle import Oracle
+from receiver import Snapshot
 
 
 class Backup(NamedTuple):
@@ -34,11 +37,13 @@ class Copy(NamedTuple):
     store: str
     path: str
     writes: dict[str, set[Write]]
+    # The epoch, the primary, the regions and the lease's duration at the time of the copy.
+    state: Row
 
 
 class World:
     def __init__(self, history: History, outcome: Outcome, dice: random.Random) -> None:
-        self.outcome, self.oracle = outcome, Oracle(outcome)
+        self.outcome, self.oracle, self.marks = outcome, Oracle(outcome), Marks(outcome)
         self.deployment = Deployment(outcome, history.has_small_disks)
         # Most steps work on one region, so that they meet.
         self.favourite = dice.choice(["eu", "ap"])
@@ -50,6 +55,7 @@ class World:
         self.appends: list[tuple[list[str], list[Write]]] = []
         self.backups: list[Backup] = []
         self.copies: list[Copy] = []
+        self.region_copies: dict[str, list[Snapshot]] = collections.defaultdict(list)
         self.exports: list[tuple[str, list[Row]]] = []
         self.late_acknowledgements: list[Row] = []
         self.failed_moves: list[Move] = []
@@ -58,9 +64,14 @@ class World:
         # Whether a command of this step has an unknown outcome, and so may still take effect during the next one.
         self.is_unsettled = False
         self._queues: dict[str, tuple[Any, Queue]] = {}
+        # As of the last audit.
+        self._epoch, self._had_log = 1, False
 
     def state(self) -> Row:
         return parse_rows(self.deployment.get("/state"))[0]
+
+    def lead(self) -> Row:
+        return parse_rows(self.deployment.get("/lead"))[0]
 
     def regions(self) -> dict[str, Row]:
         return {row["region"]: row for row in self.state()["regions"]}
@@ -68,6 +79,14 @@ class World:
     def marked_regions(self) -> set[str]:
         self.state()  # The metrics of a replica can be stale, unless a linearizable read has made it catch up.
         return set(re.findall(r'holdfast_needs_resync\{region="(\w+)"\} 1', self.deployment.get("/metrics")))
+
+    def epoch_seen_by_receivers(self) -> int:
+        """Includes their copies, to which they may go back."""
+        copies = itertools.chain(*self.region_copies.values())
+        return max(each.epoch for each in [*copies, *(self.deployment.receivers[region] for region in REGIONS)])
+
+    def contents(self) -> dict[str, set[Write]]:
+        return {region: set(self.deployment.receivers[region].snapshot().writes) for region in self.regions()}
 
     def detect_log(self) -> None:
         """Finds out whether the store uses write-ahead replication."""
@@ -143,10 +162,46 @@ class World:
         marked = self.marked_regions()
         for region in REGIONS:
             self.oracle.check_mark(region, region in marked, self.has_log)
+        self._audit_new_marks(marked)
+        self._follow_losses(state, queues)
+        self._epoch, self._had_log = state["epoch"], self.has_log
         self.oracle.audit(queues, {region: each.arrivals for region, each in receivers.items()}, self._overflows)
         if not self.is_unsettled:
             self.oracle.end_step()
         self.is_unsettled = False
+
+    def _audit_new_marks(self, marked: set[str]) -> None:
+        for region in self.marks.new(marked):
+            account = self.oracle.accounts[region]
+            if self._has_found_loss(region):
+                account.expect_mark()
+            self.marks.check_cause(region, account.notices.may_mark)
+        for region in marked:
+            receiver = self.deployment.receivers[region]
+            self.oracle.accounts[region].has_had_loss |= receiver.has_reported_loss
+            receiver.has_reported_loss = False
+
+    def _has_found_loss(self, region: str) -> bool:
+        """Whether the store has a reason to mark a region although no command of this step has announced that."""
+        account = self.oracle.accounts[region]
+        if (self.has_log or self._had_log) and (self.marks.may_diverge or account.may_overflow):
+            return True
+        if self.deployment.receivers[region].has_reported_loss:
+            return True
+        if self._epoch < self.marks.lost_epoch and self.state()["epoch"] > self._epoch:
+            return True
+        return account.may_overflow and bool(self._overflows(region))
+
+    def _follow_losses(self, state: Row, queues: dict[str, Queue]) -> None:
+        present = {row["region"] for row in state["regions"]}
+        for region in REGIONS:
+            losses = self.marks.losses[region]
+            losses.recover(queues[region].held.values())
+            if self.oracle.accounts[region].notices.clears_mark or region not in present:
+                # The operator has copied the data to the region, or has to do so after adding it.
+                del self.marks.losses[region]
+            elif self.has_log:
+                losses.hide()
 
     def _overflows(self, region: str) -> list[Row]:
         """A loss at a limit counts as reported if `lost` lists it and the region is marked."""

@@ -1,6 +1,19 @@
 """Everything that can happen in a history. Importing a module registers its actions."""
 
-from actions import consumers, copies, edits, failover, faults, letters, moves, restores, settings, write_ahead, writes
+from actions import (
+    consumers,
+    copies,
+    edits,
+    failover,
+    faults,
+    letters,
+    moves,
+    restores,
+    rollbacks,
+    settings,
+    write_ahead,
+    writes,
+)
 from actions.registry import ACTIONS
 
 __all__ = [
@@ -13,6 +26,7 @@ __all__ = [
     "letters",
     "moves",
     "restores",
+    "rollbacks",
     "settings",
     "write_ahead",
     "writes",

@@ -47,6 +47,7 @@ def replace_region(session: Session) -> None:
         return
     session.notices(region).removed_count, session.notices(region).clears_mark = math.inf, True
     session.world.audit()
+    session.world.oracle.accounts[region].expect_mark()
     session.run("holdfast region add", region=region)
     session.world.oracle.accounts[region].restart_order()
     shorten_backoff(session, region)

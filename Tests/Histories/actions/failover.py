@@ -44,7 +44,7 @@ def _changing_primary(session: Session) -> Iterator[str]:
     request_lease(session, session.world.state()["actingPrimary"])
 
 
-def _successor(session: Session) -> str:
+def eligible_successor(session: Session) -> str:
     """Chooses a secondary, and makes it eligible."""
     region = session.dice.choice(session.secondaries())
     session.run("POST /heartbeat", region=region)
@@ -55,14 +55,14 @@ def _successor(session: Session) -> str:
 
 @action(Topic.FAILOVER, "holdfast region fail", "POST /fail", weight=2)
 def fail(session: Session) -> None:
-    successor = session.dice.choice([_successor(session), None])
+    successor = session.dice.choice([eligible_successor(session), None])
     with _changing_primary(session) as primary:
         session.change(region=primary, to=successor)
 
 
 @action(Topic.FAILOVER, "holdfast region switchover", "POST /switchover", weight=1.5)
 def switch_over(session: Session) -> None:
-    region = _successor(session)
+    region = eligible_successor(session)
     if session.dice.random() < 0.8:
         session.set_receiver(region, Mode.UP)
         session.run("POST /resume", region=region)
@@ -72,7 +72,7 @@ def switch_over(session: Session) -> None:
 
 @action(Topic.FAILOVER, "holdfast region failover", twists=ALONE)
 def fail_automatically(session: Session) -> None:
-    successor, primary = _successor(session), session.world.state()["actingPrimary"]
+    successor, primary = eligible_successor(session), session.world.state()["actingPrimary"]
     request_lease(session, primary)
     session.set_receiver(primary, Mode.DOWN)
     session.change(automatic="on", suspectAfter="400ms")

@@ -131,9 +131,12 @@ def repeat_move(session: Session) -> None:
 
 def _apply(session: Session, move: Move) -> Result:
     result, words = session.apply(move.command), move.command.words
+    if _may_have_lost_writes(session, move.source):
+        session.world.oracle.accounts[move.target].expect_mark()
     if result.is_refused and result.says("Nothing was moved"):
         return result
     notices, has_finished = session.notices(move.source), result.is_certain and "moved" in result.fields
+    notices.may_mark = True
     has_warned = move.has_warned or result.warns_of_order
     notices.requeues.append(Requeue("holdfast move", move.target, has_warned, is_forced="--force" in words))
     if "--skip-accepted" in words:
@@ -146,6 +149,11 @@ def _apply(session: Session, move: Move) -> Result:
         session.world.failed_moves.append(move)
     session.world.oracle.accounts[move.source].was_moved_from = True
     return result
+
+
+def _may_have_lost_writes(session: Session, region: str) -> bool:
+    account = session.world.oracle.accounts[region]
+    return account.has_had_loss or account.may_overflow or session.deployment.receivers[region].has_reported_loss
 
 
 def _check_marks(session: Session, move: Move, has_moved: bool) -> None:

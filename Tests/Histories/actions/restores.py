@@ -1,15 +1,13 @@
 """Steps that stop the deployment, and continue on a restored, migrated or rewritten store."""
 
 import math
-import os
-import shutil
 import signal
 
-from deployment import REGIONS, SPARE
+from commands import Row
+from deployment import REGIONS
 from history import Twist
-from inventory import offers
 from session import Session
-from world import Backup, Copy
+from world import Backup
 
 from actions.copies import COPIERS, back_up, finish_readers, held_since, load_dump
 from actions.failover import request_lease
@@ -19,7 +17,7 @@ from actions.writes import append_to, backlog
 INTERRUPTIBLE = frozenset({Twist.SIGNAL})
 
 
-def _stop(session: Session, by: signal.Signals | None = None) -> None:
+def stop_deployment(session: Session, by: signal.Signals | None = None) -> None:
     finish_readers(session)
     session.world.audit()
     session.deployment.stop(by or session.any_signal())
@@ -39,7 +37,7 @@ def _expect_log_reset(session: Session) -> None:
     """The manual says that a write-ahead store drops its queues after `restore`, `load` and `recover`."""
     for region in REGIONS if session.world.has_log else []:
         session.notices(region).removed_count = math.inf
-        session.world.is_unsettled = True
+        session.world.is_unsettled = session.world.marks.may_diverge = True
 
 
 def _create_store(session: Session, source: object, epoch: int | None, is_replicated: bool, *flags: str) -> str | None:
@@ -65,13 +63,14 @@ def restore(session: Session) -> None:
     if not world.backups:
         back_up(session)
         return
-    _restore(session, session.dice.choice(world.backups), is_replicated=session.action == "holdfast-node restore")
+    restore_backup(session, session.dice.choice(world.backups), is_replicated=session.action == "holdfast-node restore")
 
 
-def _restore(session: Session, backup: Backup, is_replicated: bool = False) -> None:
+def restore_backup(session: Session, backup: Backup, is_replicated: bool = False) -> None:
     world, before = session.world, session.world.state()
-    _stop(session)
-    if not (store := _create_store(session, backup.path, before["epoch"], is_replicated)):
+    stop_deployment(session)
+    epoch = max(before["epoch"], world.epoch_seen_by_receivers()) if session.dice.random() < 0.6 else None
+    if not (store := _create_store(session, backup.path, epoch, is_replicated)):
         _continue_on(session, None)
         return
     for region in REGIONS:
@@ -82,11 +81,22 @@ def _restore(session: Session, backup: Backup, is_replicated: bool = False) -> N
     world.detect_log()
     _expect_log_reset(session)
     if not world.has_log:
+        _expect_marks(session, has_stated_epoch=epoch is not None)
         _check_restored(session, backup, before["actingPrimary"])
         if session.dice.random() < 0.7:
             # This names the region with the newest data, if the store is waiting for that.
             session.notices(before["actingPrimary"]).clears_mark = True
             session.run("holdfast region clear-resync", store, region=before["actingPrimary"])
+
+
+def _expect_marks(session: Session, has_stated_epoch: bool) -> None:
+    """A restore marks every region, except the primary if --epoch asserts that it has not changed since the backup."""
+    world = session.world
+    for region in REGIONS:
+        world.marks.losses[region].lost |= world.oracle.accounts[region].owed
+        world.marks.losses[region].reveal()
+    if has_stated_epoch and (primary := world.state()["actingPrimary"]) not in world.marked_regions():
+        world.marks.losses[primary].hide()
 
 
 def _check_restored(session: Session, backup: Backup, last_primary: str) -> None:
@@ -113,63 +123,39 @@ def replace_with_copy(session: Session) -> None:
     append_to(session, [backlog(session)], 3)
     session.outcome.checked["replaced store"] += 1
     if result.fields.get("backedUpMs") or result.says("holdfast restore"):
-        _restore(session, copy)
+        restore_backup(session, copy)
     else:
-        _stop(session)
+        stop_deployment(session)
         _expect_log_reset(session)
         _continue_on(session, path)
-
-
-@action(Topic.RESTORES, "roll back the node's store", twists=ALONE, weight=2)
-@action(Topic.MOVES, "roll back the spare store", twists=ALONE, weight=1.5)
-def roll_back(session: Session) -> None:
-    """Copies a stopped store, or puts such a copy back. Nothing tells the store that this has happened."""
-    world, is_spare = session.world, "spare" in session.action
-    store, regions = (SPARE, [SPARE]) if is_spare else (str(session.node.directory), REGIONS)
-    if not os.path.exists(store) or not is_spare and (session.deployment.is_replicated or world.has_log):
-        return
-    if is_spare:
-        world.audit()
-    else:
-        _stop(session)
-    if not (copies := [copy for copy in world.copies if copy.store == store]):
-        path = shutil.copytree(store, session.deployment.new_name("copy"), ignore=shutil.ignore_patterns("*.sock"))
-        world.copies.append(Copy(store, path, {region: set(world.oracle.accounts[region].owed) for region in regions}))
-        session.deployment.start()
-        return
-    session.outcome.note(f"{store} is rolled back")
-    for name in os.listdir(store):
-        os.remove(f"{store}/{name}")
-    shutil.copytree(copies[0].path, store, dirs_exist_ok=True)
-    for region in regions:
-        account = world.oracle.accounts[region]
-        world.oracle.check_arrivals(region, session.deployment.receivers[region].arrivals)
-        account.go_back()
-        # The copy still has these, unless the replay has delivered or a limit has dropped them before the stop.
-        account.owed = set() if account.may_overflow else set(copies[0].writes[region])
-    if not is_spare:
-        world.oracle.primaries.clear()
-        world.oracle.lease_ends.clear()
-        # Their epochs and their writes belong to the history that has been undone.
-        world.backups.clear()
-    session.deployment.start()
 
 
 @action(Topic.RESTORES, "migrate", twists=INTERRUPTIBLE, weight=1.5, setups=("replicas",))
 def migrate(session: Session) -> None:
     """Goes from a local store to replicas, or back. Neither direction may lose a write."""
-    to_replicas, epoch = not session.deployment.is_replicated, session.world.state()["epoch"]
+    to_replicas, before = not session.deployment.is_replicated, session.world.lead()
     source, exceeded = session.deployment.nodes[0].directory, _exceeded_limits(session)
     if to_replicas:
-        _stop(session)
+        stop_deployment(session)
         _continue_on(session, _create_store(session, source, None, True), is_replicated=True)
     else:
         # Only after a clean shutdown are all the changes that a replica has applied in its files.
-        _stop(session, signal.SIGTERM)
-        flags = ["--up-to-date"] if offers("restore", "--up-to-date") else []
-        _continue_on(session, _create_store(session, source, epoch, False, *flags))
+        stop_deployment(session, signal.SIGTERM)
+        _continue_on(session, _create_store(session, source, None, False, "--up-to-date"))
+    _check_epoch_is_kept(session, before)
     if newly_exceeded := _exceeded_limits(session) - exceeded:
         session.outcome.violate("a migration takes queues beyond their limit", newly_exceeded)
+
+
+def _check_epoch_is_kept(session: Session, before: Row) -> None:
+    # The epoch also changes if a pending change of primary completes, if a receiver reports an epoch that was lost
+    # earlier, or if the primary's database does not fit the write-ahead log.
+    marks = session.world.marks
+    if before.get("closing") or before["epoch"] < marks.lost_epoch or session.world.has_log and marks.may_diverge:
+        return
+    session.outcome.checked["epoch of a planned move"] += 1
+    if (epoch := session.world.state()["epoch"]) != before["epoch"]:
+        session.outcome.violate("a planned move changes the epoch", f"{epoch} after {before['epoch']}")
 
 
 def _exceeded_limits(session: Session) -> set[str]:
@@ -177,22 +163,33 @@ def _exceeded_limits(session: Session) -> set[str]:
     return {row["region"] or "total" for row in rows if row["storedBytes"] > (row["limitBytes"] or math.inf)}
 
 
+@action(Topic.MAINTENANCE, "move the store to another disk", twists=INTERRUPTIBLE, setups=("local",))
+def move_store(session: Session) -> None:
+    before = session.world.lead()
+    stop_deployment(session)
+    _continue_on(session, _create_store(session, session.node.directory, None, False, "--up-to-date"))
+    _check_epoch_is_kept(session, before)
+
+
 @action(Topic.MAINTENANCE, "holdfast load", "holdfast recover", twists=ALONE, setups=("local",))
 def rebuild(session: Session) -> None:
-    _stop(session)
-    store = session.deployment.new_disk()
+    before, store = session.world.lead(), None
+    stop_deployment(session)
     if session.action == "holdfast load":
-        is_ok = load_dump(session, session.run("holdfast dump", session.node.directory).output, store)
-    else:
-        is_ok = session.change(session.node.directory, to=store).is_ok
+        backup = session.deployment.new_name("loaded")
+        if load_dump(session, session.run("holdfast dump", session.node.directory).output, backup):
+            store = _create_store(session, backup, None, False, "--up-to-date")
+    elif session.change(session.node.directory, to=(path := session.deployment.new_disk())).is_ok:
+        store = path
     _expect_log_reset(session)
-    _continue_on(session, store if is_ok else None)
+    _continue_on(session, store)
+    _check_epoch_is_kept(session, before)
 
 
 @action(Topic.MAINTENANCE, "holdfast compact", twists=INTERRUPTIBLE, weight=1.5, setups=("local",))
 @action(Topic.MAINTENANCE, "holdfast upgrade", twists=INTERRUPTIBLE, weight=0.3, setups=("local",))
 def rewrite_in_place(session: Session) -> None:
-    _stop(session)
+    stop_deployment(session)
     compacts = session.action == "holdfast compact"
     trains = compacts and session.dice.random() < 0.3
     session.change(session.node.directory, inPlace=compacts, trainDictionary=trains, yes=True)

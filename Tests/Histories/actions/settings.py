@@ -43,13 +43,15 @@ def accept_clock(session: Session) -> None:
 def clear_resync(session: Session) -> None:
     marked = session.world.marked_regions()
     region = session.region(lambda row: row["region"] in marked)
-    session.notices(region).clears_mark = True
-    session.change(region=region)
+    # The operator has copied the data. Without force, the store refuses if its queue would overwrite the copy.
+    if not session.change(region=region, force=session.dice.random() < 0.5).is_refused:
+        session.notices(region).clears_mark = True
 
 
 @action(Topic.LIMITS, "holdfast region mark-resync", weight=0.3)
 def mark_resync(session: Session) -> None:
-    session.change(region=session.region())
+    session.world.oracle.accounts[region := session.region()].expect_mark()
+    session.change(region=region)
 
 
 def _overflow_policy(session: Session, region: str) -> str:
@@ -94,6 +96,7 @@ def set_limits_by_plan(session: Session) -> None:
 def add_region(session: Session) -> None:
     if absent := sorted(set(REGIONS) - set(session.world.regions())):
         region = session.dice.choice(absent)
+        session.world.oracle.accounts[region].expect_mark()
         session.change(**{"body": {"add": [region]}} if session.is_route else {"region": region})
         session.world.oracle.accounts[region].restart_order()
         shorten_backoff(session, region)

@@ -40,7 +40,7 @@ def write_to_log(session: Session) -> None:
 @action(Topic.WRITE_AHEAD, "holdfast replication reset", twists=PLANNED - {Twist.BESIDE})
 def reset(session: Session) -> None:
     if _start_log(session) and (plan := session.run(session.action).plan):
-        planned = session.world.queues()
+        planned, session.world.marks.may_diverge = session.world.queues(), True
         if not session.apply(Subcommand(plan["next"])).is_refused:
             for region in REGIONS:
                 session.notices(region).removed.update(planned[region].entries.values())
@@ -50,7 +50,7 @@ def reset(session: Session) -> None:
 def skip(session: Session) -> None:
     if not _start_log(session):
         return
-    region = session.region()
+    region, session.world.marks.may_diverge = session.region(), True
     session.set_receiver(region, Mode.DOWN)
     if session.run("holdfast replication reset", yes=True).is_ok:
         for each in REGIONS:
