@@ -10,21 +10,24 @@ struct LastReport: Sendable, Hashable {
 
     let syncedIndex: UInt64
     private let time: Int64
+    fileprivate let member: String
 
     init(_ report: MemberReport) {
         syncedIndex = report.syncedIndex
         time = report.at
+        member = report.member
     }
 
     init?(in directory: ReplicaDirectory) {
-        let words = (try? directory.text(of: Self.name, atMost: 64))?.split(whereSeparator: \.isWhitespace) ?? []
-        guard words.count == 2, let index = UInt64(words[0]), let time = Int64(words[1]) else { return nil }
+        let words = (try? directory.text(of: Self.name, atMost: 128))?.split(whereSeparator: \.isWhitespace) ?? []
+        guard words.count == 3, let index = UInt64(words[0]), let time = Int64(words[1]) else { return nil }
         syncedIndex = index
         self.time = time
+        member = String(words[2])
     }
 
     func store(in directory: ReplicaDirectory) throws(HoldfastError) {
-        try directory.write("\(syncedIndex) \(time)\n", to: Self.name, durably: false)
+        try directory.write("\(syncedIndex) \(time) \(member)\n", to: Self.name, durably: false)
     }
 
     /// Whether `report` is from before commands that this one covers.
@@ -34,9 +37,12 @@ struct LastReport: Sendable, Hashable {
 }
 
 extension LogFollower {
+    /// This member's last report; nil too if the directory is a copy of another member's.
+    var lastReport: LastReport? { state.lastReport.withLock { $0?.member == options.name ? $0 : nil } }
+
     /// Writes the last accepted report to the directory if its index has changed; after a failure, the next call does.
     func storeLastReport() {
-        guard let last = state.lastReport.withLock({ $0 }) else { return }
+        guard let last = lastReport else { return }
         state.storedReportIndex.withLock { stored in
             guard last.syncedIndex != stored, (try? last.store(in: stateMachine.directory)) != nil else { return }
             stored = last.syncedIndex

@@ -64,7 +64,7 @@ extension LogFollower {
 
     /// Checks the history if the log's report of this member is not its last one, before the next replaces that evidence.
     func checkOwnReport() async throws(HoldfastError) {
-        guard let last = state.lastReport.withLock({ $0 }) else { return }
+        guard let last = lastReport else { return }
         if try await ownReport().map(last.isAhead(of:)) ?? true { try await checkHistory() }
     }
 
@@ -140,7 +140,7 @@ extension LogFollower {
     /// Compares the log's report of this member with its last one, because the last applied entry has been trimmed.
     private func findFaultInOwnReport(needsSnapshot: Bool) async throws(HoldfastError) -> HistoryFault? {
         // Read this first, because another report may be accepted while the request is in flight.
-        guard let last = state.lastReport.withLock({ $0 }) else { return nil }
+        guard let last = lastReport else { return nil }
         guard let report = try await ownReport() else {
             guard needsSnapshot, last.syncedIndex > 0 else { return nil }
             return HistoryFault(
