@@ -85,7 +85,7 @@ public struct LeaseRecord: Sendable, Hashable {
     public package(set) var closings: UInt64 = 0
     /// The longest lease duration of this epoch, in milliseconds; 0 if none is configured or has been granted.
     public package(set) var longestMilliseconds: Int64 = 0
-    /// Whether the state may be from before a change of primary, as after a restore, and nobody has named the right primary yet.
+    /// Whether the state may be from before a change of primary, and nobody has named the right primary yet.
     ///
     /// The acting primary may then be a region that was demoted and lacks confirmed writes. No region gets a lease, and
     /// no failover chooses a successor, until ``FailoverMachine/clearResync(_:pending:now:)`` or a forced failover names

@@ -1,6 +1,9 @@
 // After a store has gone back to an earlier state, its roles may be out of date. See `LeaseRecord.awaitsPrimary`.
 
 extension FailoverMachine {
+    /// No region can have seen an epoch this high, and passing it could overflow the numbers of receivers.
+    package static let epochSeenMax: UInt64 = 1 << 53
+
     /// Tells an operator why a restored deployment has no usable primary, and what to do.
     package static let namingAdvice =
         "The store was restored or has lost data, so its primary may be outdated, and no region gets a lease. Find the "

@@ -77,6 +77,7 @@ import Testing
         #expect(await [ask(nonce: 2), ask(nonce: 1)] == [nil, .needsResync])
         // The halves of a split shard have the same name.
         try await deployment.controller.clearResync("us", force: true)
+        for force in [true, false] { try await deployment.controller.clearResync("us", force: force) }
         #expect(await [ask(nonce: 1), ask(nonce: 2), ask(nonce: 3)] == [nil, nil, .needsResync])
         await deployment.close()
     }

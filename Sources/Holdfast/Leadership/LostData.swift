@@ -6,13 +6,14 @@ internal import ReplayStore
 // How a controller learns from its regions that its store, or an outbox, has gone back to an earlier state.
 
 extension ReplayQueues {
-    /// Makes the store pass an epoch that it has lost, which marks the regions; see ``FailoverCommand/recordEpochSeen(_:)``.
+    /// Makes the store pass an epoch that it has lost, which marks the regions.
     func recordLostEpoch(_ epoch: UInt64, seenBy region: RegionID) async throws(HoldfastError) {
         guard try await !commit(.recordEpochSeen(epoch)).events.isEmpty else { return }
         logger.error(
             """
             A region has seen a later epoch, so the store was emptied or replaced with an older copy. All regions are \
-            marked, and none gets a lease until you name the primary with clear-resync
+            marked, and none gets a lease until you name the primary with clear-resync. If that region's receiver is \
+            shared with another deployment, first run 'region replay --receipts off'
             """,
             metadata: ["holdfast.region": "\(region)", "holdfast.epoch": "\(epoch)"]
         )
@@ -42,9 +43,9 @@ extension ControlTarget {
         throw HoldfastError(
             code: .needsResync,
             message:
-                "The outbox of region '\(region)' was emptied or rolled back, so the region is marked, and gets no lease. "
-                + "Fail over if it is the primary, copy the data to it, and run 'holdfast region clear-resync STORE "
-                + "--region \(region)' on the controller. If you have split a shard instead, add --force.",
+                "The outbox of region '\(region)' was emptied or rolled back, so the region is marked, and gets no "
+                + "lease. Fail over if it is the primary, deliver its queue, copy the data to it, and run 'holdfast "
+                + "region clear-resync STORE --region \(region)' on the controller. After a shard split, add --force.",
             region: region
         )
     }

@@ -31,7 +31,7 @@ extension ReplayLoop {
     /// Without configured leases, each region can have a store of its own, whose epochs are unrelated.
     private func compareEpoch(with seen: UInt64) async throws(HoldfastError) {
         let machine = try await queues.read { (view) throws(HoldfastError) in try view.machine() }
-        if seen > machine.epoch, seen < Int64.max, machine.configuration.leaseMilliseconds != nil,
+        if seen > machine.epoch, seen < FailoverMachine.epochSeenMax, machine.configuration.leaseMilliseconds != nil,
             snapshot.settings.receipts != .off
         {
             try await queues.recordLostEpoch(seen, seenBy: region)

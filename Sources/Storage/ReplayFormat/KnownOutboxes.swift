@@ -40,10 +40,18 @@ package struct KnownOutboxes: Sendable, Hashable {
 
     /// Forgets the outboxes, so that the next one of each cluster is accepted.
     ///
-    /// `keepingAll`: Whether to accept them all instead if one was refused, as the halves of a split shard need.
+    /// It keeps the halves of a split shard, which share a cluster, unless one of that cluster was refused.
+    ///
+    /// `keepingAll`: Whether to accept them all instead if one was refused, as after such a split.
     mutating func reset(keepingAll: Bool) {
-        let keeps = keepingAll && entries.contains { !$0.isAccepted }
-        entries = keeps ? entries.map { Entry(identity: $0.identity, isAccepted: true) } : []
+        guard !keepingAll || entries.allSatisfy(\.isAccepted) else {
+            entries = entries.map { Entry(identity: $0.identity, isAccepted: true) }
+            return
+        }
+        let splits = Dictionary(grouping: entries, by: \.identity.cluster).filter {
+            $0.value.count > 1 && $0.value.allSatisfy(\.isAccepted)
+        }
+        entries.removeAll { splits[$0.identity.cluster] == nil }
     }
 
     func encoded() -> [UInt8] {

@@ -201,7 +201,9 @@ class _Keeper:
         try:
             response, sent = self._request_lease(path, sent)
             if seen is not None and response.primary.epoch < seen:
-                message = f"The node is in epoch {response.primary.epoch}, but was in epoch {seen}, so it has lost data."
+                message = (
+                    f"The node is in epoch {response.primary.epoch}, but was in epoch {seen}, so it has lost data."
+                )
                 raise Unavailable(f"{message} Restore it with 'holdfast restore'.", "staleEpoch")
         except Exception as error:
             if isinstance(error, Error) and error.code == "timeout":
