@@ -6,6 +6,7 @@
 #include <sys/ioctl.h>
 #include <sys/types.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/vfs.h>
 #include <sys/wait.h>
@@ -54,7 +55,12 @@ static inline int holdfast_birth(const char *path, unsigned long long *inode, un
         struct { long long seconds; unsigned fraction, reserved; } born;
         char rest[160];
     } status = {0};
-    if (syscall(SYS_statx, AT_FDCWD, path, 0, 0x900 /* STATX_INO | STATX_BTIME */, &status) != 0) return -1;
+    if (syscall(SYS_statx, AT_FDCWD, path, 0, 0x900 /* STATX_INO | STATX_BTIME */, &status) != 0) {
+        // Old kernels and seccomp profiles refuse statx.
+        struct stat plain;
+        if (stat(path, &plain) != 0) return -1;
+        status.inode = plain.st_ino;
+    }
     *inode = status.inode;
     *nanoseconds = (unsigned long long)status.born.seconds * 1000000000 + status.born.fraction;
     return 0;

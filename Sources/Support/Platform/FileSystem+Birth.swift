@@ -6,7 +6,7 @@ private import Glibc
 extension FileSystem {
     /// The inode of a file or directory, and its time of birth since 1970, which together tell it from its copies.
     ///
-    /// The time is 0 if the file system does not record it.
+    /// The time is 0 if the file system or the kernel does not provide it.
     package static func birth(of path: String) throws(SystemError) -> (inode: UInt64, nanoseconds: UInt64) {
         var (inode, nanoseconds): (UInt64, UInt64) = (0, 0)
         guard unsafe holdfast_birth(path, &inode, &nanoseconds) == 0 else {
