@@ -43,7 +43,7 @@ struct Restore: ParsableCommand, Interruptible {
         )
     )
     var epoch: UInt64?
-    @Flag(help: "The source has every acknowledged write: mark no region, and keep the epoch and all queues.")
+    @Flag(help: "The source has every acknowledged write: mark no region, and keep all queues.")
     var upToDate = false
     @Flag(help: "Apply the plan (default: print it).")
     var yes = false
@@ -93,6 +93,13 @@ struct Restore: ParsableCommand, Interruptible {
                 "The \(isReplica ? "replica" : "service") in '\(backup)' is still running (\(user)), so the new store "
                     + "would lack its later writes. Nothing was changed. Stop \(isReplica ? "all replicas" : "it") "
                     + "first, or restore a backup."
+            )
+        }
+        if upToDate, let cluster = try reader.withSnapshot({ (view) throws(HoldfastError) in try view.movedTo() }) {
+            throw Failure(
+                .usage,
+                "'\(backup)' has moved into \(cluster), so it is not up to date. Nothing was changed. Restore the "
+                    + "directory of a stopped replica, or omit --up-to-date."
             )
         }
         let superblock = try reader.superblock()

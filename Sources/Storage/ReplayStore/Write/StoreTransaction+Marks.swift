@@ -60,7 +60,7 @@ extension StoreTransaction {
             message:
                 "Region '\(region)' stays marked, because its queued entries before position \(hole) can be older than "
                 + "the writes that it lacks, and would overwrite a copy. Deliver them, copy the data after that, and "
-                + "then clear the mark. If your copy is queued behind them, use force.",
+                + "then clear the mark. If your copy is queued behind them, use --force.",
             region: region
         )
         error.count = min(row.entries, hole - row.headPosition)

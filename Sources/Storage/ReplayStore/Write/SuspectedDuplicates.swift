@@ -186,7 +186,8 @@ extension HoldfastError {
                 "\("Write \(write.index), ", as: .place)sequence \(identity.sequence) of '\(identity.origin)', "
                 + "incarnation \(identity.incarnation), is not the write that region '\(region)' has accepted under this "
                 + "identity before. \(ErrorText.nothingQueued). If the writer's counter has started again or gone "
-                + "back, raise its incarnation, and append all writes since then again.",
+                + "back, raise its incarnation, and append all writes since then again. If this is a retry with "
+                + "another value, its first attempt was accepted.",
             region: region
         )
         error.index = write.index
