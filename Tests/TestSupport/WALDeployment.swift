@@ -41,13 +41,25 @@ package final class WALDeployment: Sendable {
         settings: WALRegion.Settings = { _, _ in },
         _ body: (WALDeployment) async throws -> Void
     ) async throws {
+        try await start(configuration: configuration, databases: place, settings: settings) { deployment in
+            try await deployment.us.write("first")
+            try await deployment.expectEqual("first=1")
+            try await body(deployment)
+        }
+    }
+
+    /// Runs `body` once the store is open.
+    package static func start(
+        configuration: FailoverConfiguration = configuration,
+        databases place: ((String) throws -> String)? = nil,
+        settings: WALRegion.Settings = { _, _ in },
+        _ body: (WALDeployment) async throws -> Void
+    ) async throws {
         let deployment = try WALDeployment(place, settings)
         let running = deployment.regions.map { region in Task { try await region.database.run() } }
         var result = Result<Void, any Error>.success(())
         do {
             try await deployment.openStore(configuration)
-            try await deployment.us.write("first")
-            try await deployment.expectEqual("first=1")
             try await body(deployment)
         } catch {
             result = .failure(error)

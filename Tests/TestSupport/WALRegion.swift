@@ -113,7 +113,7 @@ package final class WALRegion: Sendable {
     /// Returns the statements that bring a database back to this one's present state.
     package func backup() throws -> [String] {
         let rows = [
-            "'(''' || id || ''', ' || n || ')'", "'(''' || id_base64 || ''', 0)'",
+            "'(''' || id || ''', ' || n || ')'", "'(''' || id_base64 || ''', 0, NULL)'",
             "'(1, ' || deployment || ', ' || log || ', ' || log_index || ', ' || tag || ')'",
         ]
         return try zip(Self.tables, rows).flatMap { table, row in

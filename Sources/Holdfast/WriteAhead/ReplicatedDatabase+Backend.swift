@@ -111,7 +111,7 @@ extension ReplicatedDatabase {
         /// The tables and columns that may differ between the regions, as `table` or `table.column`.
         ///
         /// A PostgreSQL table outside the schema of Holdfast's tables is `schema.table`. The primary's list applies to
-        /// all regions.
+        /// all regions. A write may draw from the sequence of such a column, and from one that the list names.
         public var excludedFromComparison: [String] = []
 
         /// False for a function without results, whose service may lack the privilege to create their table.

@@ -149,14 +149,15 @@ public final class ReplicatedDatabase: Sendable {
     ///
     /// - Parameters:
     ///   - request: The idempotency key that the client has chosen: 1 to 255 bytes, unique among all requests.
-    ///   - key: The key of the write; at most ``OutstandingWrite/keySizeMax`` bytes.
+    ///   - key: The key of the write, which a retry must repeat; at most ``OutstandingWrite/keySizeMax`` bytes.
     ///   - value: All that your function needs to make the change; at most ``OutstandingWrite/valueSizeMax`` bytes.
     ///   - timeoutMilliseconds: How long to wait during a failover, a backlog, an outage of the store, or transient
     ///     errors of the database.
     /// - Returns: A log index to pass to ``wait(for:timeoutMilliseconds:)``.
     /// - Throws: The error of your function or of a deferred constraint. The request is then rolled back, and an
     ///   earlier call with the same ID that has timed out cannot commit later either. ``HoldfastError`` with `tooLarge`
-    ///   for the key or the value, or with `invalidConfiguration` for the ID. After any other ``HoldfastError``, such
+    ///   for the key or the value, or with `invalidConfiguration` for an ID that is invalid or belongs to another key,
+    ///   and for a write that has drawn from a PostgreSQL sequence. After any other ``HoldfastError``, such
     ///   as `notLeader`, `full` or `outcomeUnknown`, the client should repeat the request with the same ID. With
     ///   `notLeader`, ``HoldfastError/region`` is the primary, as far as it is known.
     @discardableResult
@@ -183,16 +184,13 @@ public final class ReplicatedDatabase: Sendable {
         value: some Sequence<UInt8>,
         timeoutMilliseconds: Int64 = 10_000
     ) async throws -> Confirmation {
+        let write = NewWrite.put(Array(key.utf8), Array(value))
         do {
-            return try await commit(
-                request: request,
-                .put(Array(key.utf8), Array(value)),
-                timeoutMilliseconds: timeoutMilliseconds
-            )
+            return try await commit(request: request, write, timeoutMilliseconds: timeoutMilliseconds)
         } catch let error as HoldfastError where error.code == .notLeader {
             // A database commits only what is in the log, so a request that it knows is durable.
             let lookup = try? await connection.time.run(within: Self.lookupMilliseconds) { [connection] in
-                try await connection.confirmation(of: request)
+                try await connection.confirmation(of: WALRequest(request, write, time: connection.time))
             }
             guard case let confirmation?? = lookup else { throw error }
             return confirmation
@@ -222,8 +220,8 @@ public final class ReplicatedDatabase: Sendable {
 
     /// Handles a message that the store has sent to this region's target: log entries, or a check of the database.
     ///
-    /// A message can be up to 32 MiB long. Accept messages only from your own store. Once the entries are being
-    /// applied, cancelling the task has no effect. For HTTP, ``respond(to:)`` calls this and chooses the status.
+    /// A message can be up to 32 MiB long. Once the entries are being applied, cancelling the task has no effect. Your
+    /// transport must have authenticated the sender. For HTTP, ``respond(to:from:)`` does that, and chooses the status.
     ///
     /// - Returns: The body of the response, whose status must be 200.
     /// - Throws: The errors of the connection, and ``HoldfastError`` for a malformed message or a write that failed.

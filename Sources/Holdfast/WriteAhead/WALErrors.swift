@@ -219,6 +219,14 @@ extension HoldfastError {
         )
     }
 
+    static var reusedRequestID: Self {
+        .invalid(
+            field: "request",
+            "An earlier request with another key has the same ID. This one was not applied. Give each request an ID of "
+                + "its own, and repeat the key in a retry."
+        )
+    }
+
     static func resultTooLarge(_ bytes: Int) -> Self {
         .tooLarge(
             "The result of a write has at most \(ReplicatedDatabase.Backend.resultSizeMax) bytes; this one has \(bytes). "

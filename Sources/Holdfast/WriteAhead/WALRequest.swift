@@ -26,6 +26,7 @@ final class WALRequest: Sendable {
 
     let id: String
     let write: NewWrite
+    let keyHash: Int64
     private let state = Lock(State())
     private let finished = QueueSignal()
     private let time: any TimeSource
@@ -33,9 +34,12 @@ final class WALRequest: Sendable {
     init(_ id: String, _ write: NewWrite, time: any TimeSource) {
         self.id = id
         self.write = write
+        keyHash = AppliedRequest.hash(ofKey: write.key)
         self.time = time
     }
 
+    /// The ID's bytes: `String` treats two Unicode encodings of an accented letter as equal, but the databases do not.
+    var idBytes: [UInt8] { Array(id.utf8) }
     var attempts: Int { state.withLock { $0.attempts } }
     var isAbandoned: Bool { state.withLock { $0.isAbandoned } }
 

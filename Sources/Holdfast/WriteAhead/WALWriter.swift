@@ -9,7 +9,7 @@ internal import ReplayStore
 /// All requests that arrive during one round trip to the store share the next database transaction and append.
 final class WALWriter: RegionWorker {
     /// The outcome of each request of a transaction, by the bytes of its ID; a postponed request has none.
-    private typealias Results = [[UInt8]: WALRequest.Outcome]
+    private typealias Results = [[UInt8]: (keyHash: Int64, outcome: WALRequest.Outcome)]
 
     /// The state that the writer's loop keeps from one transaction to the next.
     private struct LoopState {
@@ -142,7 +142,8 @@ final class WALWriter: RegionWorker {
             // The append stays off the driver's executor, where a later statement could block the tasks that it starts.
             let (entries, results) = try await withTaskExecutorPreference(connection.backend.executor) {
                 let (applied, results) = try await apply(batch, in: &transaction)
-                try await transaction.save(applied)
+                let hasSequences = try await transaction.save(applied)
+                if hasSequences, !applied.isEmpty { try await transaction.checkSequences() }
                 return (applied.map(\.entry), results)
             }
             // Append even if there are no entries. If the store accepts the append, that proves that this region was
@@ -153,7 +154,7 @@ final class WALWriter: RegionWorker {
                 base: start.position,
                 head: transaction.cursor.position,
                 fence: fence,
-                raisesFence: results.values.contains { (try? $0.get()) == nil }
+                raisesFence: results.values.contains { (try? $0.outcome.get()) == nil }
             )
             do {
                 fence = try await link.append(append, entries)
@@ -172,7 +173,8 @@ final class WALWriter: RegionWorker {
         var postponed: [WALRequest] = []
         var hasConfirmed = false
         for request in batch {
-            if let result = results[Array(request.id.utf8)] {
+            // A request that shares its ID with one for another key gets its own outcome from the next transaction.
+            if case (request.keyHash, let result)? = results[request.idBytes] {
                 if (try? result.get())?.isRepeated == false, !request.isAbandoned { hasConfirmed = true }
                 request.finish(result)
             } else {
@@ -190,27 +192,31 @@ final class WALWriter: RegionWorker {
     private func apply(_ batch: [WALRequest], in transaction: inout WALTransaction) async throws
         -> (applied: [AppliedRequest], results: Results)
     {
-        let known = try await connection.confirmations(of: batch.map(\.id), at: transaction.cursor.position.index)
+        let known = try await connection.known(among: batch)
+        let index = transaction.cursor.position.index
         var (applied, results): ([AppliedRequest], Results) = ([], [:])
         for request in batch {
-            // Use the ID's bytes as the key: `String` treats two Unicode encodings of an accented letter as equal, but
-            // the databases compare bytes.
-            let id = Array(request.id.utf8)
+            let id = request.idBytes
+            func finish(_ outcome: WALRequest.Outcome) { results[id] = (request.keyHash, outcome) }
             guard results[id] == nil else { continue }
             if let found = known[id] {
-                results[id] = .success(.init(index: found.index, result: found.result, isRepeated: !request.wasApplied))
+                finish(
+                    found.isRepeated(by: request)
+                        ? .success(.init(index: index, result: found.result, isRepeated: !request.wasApplied))
+                        : .failure(HoldfastError.reusedRequestID)
+                )
                 continue
             }
             guard applied.isEmpty || !request.mustRunFirst else { continue }
             switch try await apply(request, in: &transaction) {
             case .applied(let one):
                 request.wasApplied = true
-                results[id] = .success(.init(index: one.entry.position.index, result: one.result, isRepeated: false))
+                finish(.success(.init(index: one.entry.position.index, result: one.result, isRepeated: false)))
                 applied.append(one)
             case .rejected(let error):
                 // The request may fail only because the writes before it have not committed, as a new value of an enum
                 // does. It is therefore rejected only at the start of a transaction, and otherwise leads the next one.
-                if applied.isEmpty { results[id] = .failure(error) }
+                if applied.isEmpty { finish(.failure(error)) }
                 request.mustRunFirst = true
             case .postponed(let error): request.postpone(after: error)
             }
@@ -253,6 +259,11 @@ final class WALWriter: RegionWorker {
         let refusal = error as? HoldfastError
         // The store's refusals and outages have reports of their own, so only an error of the database counts.
         endTransaction((error as? WALTransaction.Aborted)?.kind == .transient ? .failed : .inconclusive)
+        if let drawn = error as? WALTransaction.DrawnSequence {
+            // Only a transaction with a single request shows which one has drawn from the sequence.
+            if batch.count == 1 { batch[0].abort = (drawn.refusal, nil) } else { state.requestsMax = 1 }
+            return requeue(batch)
+        }
         if let refusal, batch.count > 1, refusal.neverFits || refusal.code == .tooLarge {
             state.requestsMax = batch.count / 2
             return requeue(batch)

@@ -84,6 +84,7 @@ package struct WALState: Sendable, Hashable {
         if cursor.log == 0, index == 0 { return "has no replicated data" }
         guard let head else { return "is at index \(index)" }
         if cursor.log != id { return "is at index \(index) of another log than the store's" }
+        if index == 0, head.index == 0 { return "lacks rows that another database had before the replication began" }
         return index < head.index
             ? "is at index \(index) of \(head.index), and its queue does not continue from there"
             : "has another entry at index \(index) than the log"

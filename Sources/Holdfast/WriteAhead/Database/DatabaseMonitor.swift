@@ -94,7 +94,17 @@ struct DatabaseMonitor: Sendable {
         var reported = Set(connection.backend.excludedFromComparison)
         await repeating(everyMilliseconds: 60_000, "The defaults of the database's columns cannot be checked; retrying")
         {
-            for column in try await connection.transaction({ try await $0.catalog.volatileDefaults() }) {
+            let columns = try await connection.transaction { try await $0.catalog.volatileDefaults() }
+            if !connection.hasKeyHashes, reported.insert("holdfast_requests.key_hash").inserted {
+                logger.warning(
+                    "Reused request IDs are not detected. Run this statement as the table's owner, and restart the service",
+                    metadata: [
+                        "holdfast.region": "\(connection.region)",
+                        "holdfast.statement": "\(WALConnection.keyHashStatement)",
+                    ]
+                )
+            }
+            for column in columns {
                 let name = "\(column.table).\(column.name)"
                 guard !reported.contains(column.table), reported.insert(name).inserted else { continue }
                 logger.warning(

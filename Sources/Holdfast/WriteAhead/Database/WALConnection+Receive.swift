@@ -95,6 +95,9 @@ extension WALConnection {
             [0, deployment].contains(transaction.cursor.deployment)
         {
             (transaction.cursor.deployment, transaction.cursor.log) = (deployment, delivery.log)
+            if transaction.cursor.position.index == 0, corruption.error == nil {
+                transaction.cursor.position.tag = try await transaction.tagOfExistingRows()
+            }
         }
         let (missing, matchesLog) = delivery.compare(with: transaction.cursor)
         var applied: [AppliedRequest] = []

@@ -11,6 +11,7 @@ final class WALConnection: Sendable {
         var session: WALTransaction.Session?
         /// The dialect and, for SQLite, the encoding of texts; only databases with the same one can be compared.
         var engine: String?
+        var hasKeyHashes = true
         /// Whether a ROLLBACK has failed, so that a transaction may still be open.
         var needsRollback = false
         /// The index of the last log entry that the database has applied, as of the last read or commit, and the age
@@ -29,7 +30,7 @@ final class WALConnection: Sendable {
             tag BIGINT NOT NULL
         )
         """,
-        RequestTable.schema, WALTransaction.resultSchema,
+        WALTransaction.requestSchema, WALTransaction.resultSchema,
     ]
     private static let cursorColumn = "CAST(deployment AS TEXT) || ' ' || log || ' ' || log_index || ' ' || tag"
     /// How often ``wait(for:atMost:)`` reads the applied index again, in order to notice the commits of other
@@ -63,6 +64,9 @@ final class WALConnection: Sendable {
 
     /// The engine to announce to the store; nil if the database takes no part in the comparison of rows.
     var comparedEngine: String? { backend.comparesRows ? state.withLock { $0.engine } : nil }
+
+    /// Whether the table of request IDs had the column `key_hash` when the tables were last checked.
+    var hasKeyHashes: Bool { state.withLock { $0.hasKeyHashes } }
 
     /// The committed cursor while a transaction of this connection has locked it, so that it cannot change.
     var lockedCursor: DatabaseCursor? { state.withLock { $0.lockedCursor } }
@@ -109,11 +113,13 @@ final class WALConnection: Sendable {
     }
 
     /// The confirmation of a request that this database has applied; nil if it has not, or cannot be trusted.
-    func confirmation(of request: String) async throws -> ReplicatedDatabase.Confirmation? {
+    func confirmation(of request: WALRequest) async throws -> ReplicatedDatabase.Confirmation? {
         guard followsLog.withLock({ $0 }), health.failure == nil else { return nil }
         return try await connectionLock.with {
             _ = try await prepare()
-            guard let found = try await confirmations(of: [request], at: 0).values.first else { return nil }
+            guard let found = try await known(among: [request]).values.first, found.isRepeated(by: request) else {
+                return nil
+            }
             // Read the index afterwards, so that it covers the request even if another process has just applied it.
             return .init(index: try await readCommittedCursor().position.index, result: found.result, isRepeated: true)
         }
@@ -262,6 +268,8 @@ final class WALConnection: Sendable {
         {
             throw HoldfastError.outboxNotEmpty
         }
+        let hasKeyHashes = try await addKeyHashes(dialect)
+        state.withLock { $0.hasKeyHashes = hasKeyHashes }
         var engine = [dialect.rawValue]
         switch session {
         case .sqlite: engine += try await query("SELECT encoding FROM pragma_encoding")

@@ -157,16 +157,21 @@ struct WALTransaction {
     }
 
     /// Stores the cursor, and the IDs and results of the applied entries; throws if the transaction was lost before.
-    func save(_ applied: [AppliedRequest]) async throws {
+    ///
+    /// - Returns: Whether the database has a sequence.
+    @discardableResult
+    func save(_ applied: [AppliedRequest]) async throws -> Bool {
         let values = [cursor.deployment, cursor.log, cursor.position.index, cursor.position.tag]
             .map { String(Int64(bitPattern: $0)) }.joined(separator: ", ")
         let updated = try await connection.query(
             """
             UPDATE holdfast_position SET (deployment, log, log_index, tag) = (\(values))
-            WHERE id = 1 AND \(isOpenCondition) RETURNING 'x'
+            WHERE id = 1 AND \(isOpenCondition)
+            RETURNING \(dialect == .postgres ? "CAST(EXISTS (SELECT FROM pg_sequence) AS TEXT)" : "'false'")
             """
         )
         guard !updated.isEmpty else { throw Lost() }
         try await record(applied)
+        return updated == ["true"]
     }
 }
