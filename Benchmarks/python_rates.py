@@ -53,9 +53,11 @@ def check(path: pathlib.Path) -> None:
 def measure_holdfast(server: Contestant, program: pathlib.Path) -> Rates:
     rates: Rates = {}
     port = free_port()
-    server.start(sys.executable, "-B", RECEIVER, "eu.sqlite", port)
+    server.start("env", "RECEIVER_TOKEN=secret", sys.executable, "-B", RECEIVER, "eu.sqlite", port)
     once_running(lambda: socket.create_connection(("127.0.0.1", port)).close())
-    server.start(program, "data", "--listen", f"127.0.0.1:{server.port}", "--region", f"eu=http://127.0.0.1:{port}/")
+    (server.directory / "headers").write_text("Authorization: Bearer secret")
+    region = [f"--region=eu=http://127.0.0.1:{port}/", "--region-headers=eu=headers"]
+    server.start(program, "data", "--listen", f"127.0.0.1:{server.port}", *region)
     server.configure()
     ask_node(server.port, "/pause?region=eu", b"")
     client = server.cleanup.enter_context(holdfast.Client(f"http://127.0.0.1:{server.port}"))

@@ -7,6 +7,7 @@ import argparse
 import collections
 import http.client
 import json
+import os
 import pathlib
 import random
 import shutil
@@ -25,6 +26,7 @@ from holdfast import Holdfast, HoldfastError
 
 REGIONS = ["us", "eu", "ap"]
 HOME = REGIONS[-1]
+os.environ.setdefault("REGION_TOKEN", os.urandom(16).hex())
 
 
 def free_ports(count):

@@ -1,5 +1,6 @@
 """receiver.py DATABASE PORT: applies a queue to a SQLite database, with compression and pipelining."""
 
+import os
 import sqlite3
 import sys
 
@@ -17,4 +18,5 @@ def apply(database: sqlite3.Connection, entry: holdfast.Entry) -> None:
 database = sqlite3.connect(sys.argv[1], timeout=30, check_same_thread=False)
 database.execute("PRAGMA journal_mode = WAL")
 database.execute("CREATE TABLE IF NOT EXISTS data (key BLOB PRIMARY KEY, value BLOB NOT NULL)")
-uvicorn.run(holdfast.Receiver(database, apply).asgi, host="127.0.0.1", port=int(sys.argv[2]), log_level="warning")
+receiver = holdfast.Receiver(database, apply, token=os.environ["RECEIVER_TOKEN"])
+uvicorn.run(receiver.asgi, host="127.0.0.1", port=int(sys.argv[2]), log_level="warning")

@@ -1,6 +1,7 @@
 """service.py NODE_URL PORT: queues writes for the region eu in a local holdfast-node, and receives them on PORT."""
 
 import json
+import os
 import sqlite3
 import sys
 from wsgiref.simple_server import make_server
@@ -22,7 +23,8 @@ with holdfast.Client(sys.argv[1]) as node:
 # A batch comes again if the response is lost. The receiver recognises its writes by their identities.
 database = sqlite3.connect(":memory:")
 database.execute("CREATE TABLE data (key TEXT PRIMARY KEY, value TEXT)")
-with make_server("127.0.0.1", int(sys.argv[2]), holdfast.Receiver(database, apply)) as region:
+receiver = holdfast.Receiver(database, apply, token=os.environ["RECEIVER_TOKEN"])
+with make_server("127.0.0.1", int(sys.argv[2]), receiver) as region:
     while (data := dict(database.execute("SELECT * FROM data"))).get("user:7") != "green":
         region.handle_request()
 print(json.dumps(data))

@@ -21,7 +21,7 @@ def record(connection: Any, entry: holdfast.Entry) -> None:
 
 
 def wsgi() -> holdfast.Receiver:
-    return holdfast.Receiver(lambda: connect(os.environ["DATABASE"]), record)
+    return holdfast.Receiver(lambda: connect(os.environ["DATABASE"]), record, allow_anonymous=True)
 
 
 def asgi() -> object:

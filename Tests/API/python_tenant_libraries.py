@@ -89,7 +89,9 @@ def receive(configure: Callable[[], tuple[Any, Any]], scope: Any, uses_blocks: b
             raise ValueError if failure == "422" else OSError
 
     position = 0
-    with contextlib.closing(holdfast.Receiver(holdfast.DjangoDatabase(), apply, tenant_scope=scope)) as app:
+    with contextlib.closing(
+        holdfast.Receiver(holdfast.DjangoDatabase(), apply, tenant_scope=scope, allow_anonymous=True)
+    ) as app:
         for tenants, failure in zip(batches, itertools.cycle([503, None, 422, None, None])):
             if failure:
                 assert post(app, scripts(*tenants, f"beta {failure}", first=position)) == failure

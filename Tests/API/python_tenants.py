@@ -85,7 +85,9 @@ class TenantCase(unittest.TestCase):
         return sqlalchemy.create_engine("postgresql+psycopg://", poolclass=kind, creator=pool.getconn)
 
     def receiver(self, source: Any, apply: Callable[..., object] = run_script) -> holdfast.Receiver:
-        app = holdfast.Receiver(source, apply, tenant_scope=self.scope, excluded_columns=["trace.id"])
+        app = holdfast.Receiver(
+            source, apply, tenant_scope=self.scope, excluded_columns=["trace.id"], allow_anonymous=True
+        )
         return self.enterContext(contextlib.closing(app))
 
     def receivers(self, apply: Callable[..., object] = run_script) -> Iterator[holdfast.Receiver]:

@@ -158,13 +158,17 @@ class DeliveryTest(ProgramTest):
         seeded, port, path = random.Random(SEED + 1), free_port(), self.directory / "eu.sqlite"
         proxy = self.enterContext(FaultyProxy(port, seed=SEED + 2))
         self.addCleanup(proxy.shutdown)
+        (headers := self.directory / "headers").write_text("Authorization: Bearer secret")
+        post = ["--post", proxy.url, "--headers", headers]
 
         def is_listening() -> bool:
             with socket.socket() as probe:
                 return probe.connect_ex(("127.0.0.1", port)) == 0
 
         def start_receiver() -> subprocess.Popen[bytes]:
-            process = self.start(sys.executable, ROOT / "Examples/Python/receiver.py", path, port)
+            process = self.start(
+                "env", "RECEIVER_TOKEN=secret", sys.executable, ROOT / "Examples/Python/receiver.py", path, port
+            )
             until(is_listening)
             return process
 
@@ -190,10 +194,16 @@ class DeliveryTest(ProgramTest):
             if number % 2:
                 listen = f"127.0.0.1:{free_port()}"
                 sender = self.start(
-                    PROGRAMS / "holdfast-node", self.store, "--listen", listen, "--region", f"eu={proxy.url}"
+                    PROGRAMS / "holdfast-node",
+                    self.store,
+                    "--listen",
+                    listen,
+                    "--region",
+                    f"eu={proxy.url}",
+                    f"--region-headers=eu={headers}",
                 )
             else:
-                sender = self.start(PROGRAMS / "holdfast", "replay", self.store, "--region", "eu", "--post", proxy.url)
+                sender = self.start(PROGRAMS / "holdfast", "replay", self.store, "--region", "eu", *post)
             wait_for_batches()
             if seeded.random() < 0.5:
                 receiver.kill()
@@ -203,7 +213,7 @@ class DeliveryTest(ProgramTest):
             sender.kill()
             sender.wait()
         proxy.is_faulty = False
-        self.run_tool("replay", self.store, "--region", "eu", "--once", "--post", proxy.url)
+        self.run_tool("replay", self.store, "--region", "eu", "--once", *post)
         self.assertTrue([value for (value,) in database.execute("SELECT value FROM effects ORDER BY rowid")] == values)
         self.assertEqual({value for (value,) in database.execute("SELECT value FROM data")}, set(values[-7:]))
         self.assertGreater(proxy.counts["pipelined"], 3 * ROUNDS, proxy.counts)

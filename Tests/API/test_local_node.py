@@ -90,8 +90,16 @@ class LocalNodeTest(ProgramTest):
 
     def test_the_python_example(self) -> None:
         port = free_port()
-        node = self.local("--region", f"eu=http://127.0.0.1:{port}/writes")
+        (headers := self.directory / "headers").write_text("Authorization: Bearer secret")
+        node = self.local("--region", f"eu=http://127.0.0.1:{port}/writes", f"--region-headers=eu={headers}")
         node.post("/configure", DEPLOYMENT)
-        command = [sys.executable, ROOT / "Examples/Python/service.py", node.url, str(port)]
+        command = [
+            "env",
+            "RECEIVER_TOKEN=secret",
+            sys.executable,
+            ROOT / "Examples/Python/service.py",
+            node.url,
+            str(port),
+        ]
         outcome = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True)
         self.assertEqual(json.loads(outcome.stdout.splitlines()[-1]), {"user:7": "green"})

@@ -77,7 +77,10 @@ class InterruptTest(ProgramTest):
     def test_a_repeated_batch_is_applied_once(self) -> None:
         connection = self.enterContext(contextlib.closing(python_apps.connect(":memory:")))
         connection.execute("CREATE TABLE effects (number INTEGER PRIMARY KEY, value INTEGER)")
-        app, other = holdfast.Receiver(connection, python_apps.record), self.enterContext(ThreadPoolExecutor(1))
+        app, other = (
+            holdfast.Receiver(connection, python_apps.record, allow_anonymous=True),
+            self.enterContext(ThreadPoolExecutor(1)),
+        )
         post(app, batch([0]))
         count = 1
 

@@ -84,7 +84,7 @@ class ORMChecks:
                     self.doCleanups()
 
     def receiver(self, source: object, apply: Callable[..., object], **options: Any) -> holdfast.Receiver:
-        return self.enterContext(contextlib.closing(holdfast.Receiver(source, apply, **options)))
+        return self.enterContext(contextlib.closing(holdfast.Receiver(source, apply, **options, allow_anonymous=True)))
 
     def refusal(self, app: holdfast.Receiver, body: bytes) -> str:
         with httpx.Client(transport=httpx.WSGITransport(app)) as client:

@@ -67,7 +67,7 @@ class SQLiteTest(ProgramTest):
         self.database = self.empty_database()
         self.observer = self.connect()
         self.observer.execute("CREATE TABLE effects (number INTEGER PRIMARY KEY, value INTEGER)")
-        self.app = holdfast.Receiver(self.connect, record)
+        self.app = holdfast.Receiver(self.connect, record, allow_anonymous=True)
 
     def empty_database(self) -> str:
         return str(self.directory / "eu.sqlite")
@@ -129,7 +129,7 @@ class SQLiteTest(ProgramTest):
                     raise
                 raise (RuntimeError() if entry.key == b"wrapped" else ExceptionGroup("", [error])) from None
 
-        app = holdfast.Receiver(self.connect, fails)
+        app = holdfast.Receiver(self.connect, fails, allow_anonymous=True)
         for status, statements in (422, self.invalid), (503, self.unavailable):
             for statement in statements:
                 statuses = [post(app, batch([1], key=key, value=statement)) for key in ("plain", "wrapped", "group")]
@@ -151,7 +151,7 @@ class SQLiteTest(ProgramTest):
             lambda: httpx.HTTPTransport(verify=False).handle_request(httpx.Request("GET", away)),
             lambda: psycopg.connect(host=str(self.directory)),
         ]
-        app, away = holdfast.Receiver(self.connect, fails), f"http://127.0.0.1:{free_port()}"
+        app, away = holdfast.Receiver(self.connect, fails, allow_anonymous=True), f"http://127.0.0.1:{free_port()}"
         self.assertEqual([post(app, batch([n])) for n in range(3)], [503] * 3)
 
     def test_a_batch_is_accepted_only_if_each_entry_could_commit_alone(self) -> None:
@@ -165,7 +165,7 @@ class SQLiteTest(ProgramTest):
         # The database itself is the model: each entry runs in a transaction of its own, on a copy of the table.
         for name in "links", "model":
             connection.execute(table.replace("links", name))
-        app = holdfast.Receiver(connection, run_script)
+        app = holdfast.Receiver(connection, run_script, allow_anonymous=True)
         rows = [f"INSERT INTO links VALUES ({row})" for row in ("1, NULL, NULL", "2, 1, NULL", "3, NULL, 1")]
         for number, (steps, cut) in enumerate(itertools.product(itertools.permutations([*rows, defer]), [1, 2])):
             expected = 200
@@ -187,7 +187,7 @@ class SQLiteTest(ProgramTest):
         self.observer.execute(
             f"CREATE TABLE notes (id INTEGER PRIMARY KEY, due TEXT DEFAULT 'now', {', '.join(columns)})"
         )
-        app = holdfast.Receiver(self.connect, record, excluded_columns=["notes.c0"])
+        app = holdfast.Receiver(self.connect, record, excluded_columns=["notes.c0"], allow_anonymous=True)
         with self.assertLogs("holdfast") as log:
             self.assertEqual([post(app, batch([n])) for n in (1, 2)], [200, 200])
         self.assertEqual(re.findall(r"\w+\.\w+", str(log.output)), [f"notes.c{n}" for n in range(1, len(columns))])
@@ -198,13 +198,13 @@ class SQLiteTest(ProgramTest):
         off, on = map(switch.format, ("OFF", "ON") if is_sqlite else ("DISABLE", "ENABLE"))
         for statement in LINKS, off, "INSERT INTO links VALUES (1, 9)", on:
             self.observer.execute(statement)
-        app = holdfast.Receiver(self.observer, run_script)
+        app = holdfast.Receiver(self.observer, run_script, allow_anonymous=True)
         self.assertEqual(post(app, scripts("INSERT INTO links VALUES (2, 1)", "INSERT INTO links VALUES (3, 2)")), 200)
 
     def test_a_batch_does_not_wait_for_ever_behind_another_thread(self) -> None:
         self.enterContext(mock.patch("holdfast._applier.LOCK_SECONDS", 0.01))
         entered, release = threading.Event(), threading.Event()
-        app = holdfast.Receiver(self.connect, lambda *_: (entered.set(), release.wait(60)))
+        app = holdfast.Receiver(self.connect, lambda *_: (entered.set(), release.wait(60)), allow_anonymous=True)
         first = self.enterContext(ThreadPoolExecutor()).submit(post, app, batch([1]))
         entered.wait()
         self.assertEqual(post(app, batch([2])), 503)
@@ -216,7 +216,7 @@ class SQLiteTest(ProgramTest):
         # sqlite3 has this attribute since Python 3.12.
         if hasattr(connection, "autocommit"):
             connection.autocommit = False
-        app = holdfast.Receiver(connection, record)
+        app = holdfast.Receiver(connection, record, allow_anonymous=True)
         post(app, batch([1]), holdfast_stream="s")
         post(self.app, batch([2]), holdfast_stream="s")
         self.assertEqual(post(app, batch([3]), holdfast_stream="s", holdfast_after=2), 200)
@@ -235,12 +235,17 @@ class SQLiteTest(ProgramTest):
         self.assertEqual(self.column("SELECT last FROM holdfast_applied WHERE origin = ''"), [20])
 
     def test_a_batch_follows_its_predecessor_in_another_worker(self) -> None:
-        other = holdfast.Receiver(self.connect(), record)
+        other = holdfast.Receiver(self.connect(), record, allow_anonymous=True)
         post(self.app, batch([9]), holdfast_stream="before a restore")
         self.assertEqual(post(other, batch([2]), holdfast_stream="s", holdfast_after=1), 425)
         post(self.app, batch([1]), holdfast_stream="s")
         self.assertEqual(post(other, batch([2]), holdfast_stream="s", holdfast_after=1), 200)
         self.assertEqual(self.effects(), [9, 1, 2])
+
+    def test_without_a_token_nobody_is_accepted(self) -> None:
+        for headers in {}, {"authorization": "Bearer "}, {"authorization": "Bearer None"}:
+            self.assertEqual(post(holdfast.Receiver(self.connect, record), batch([1]), **headers), 401)
+        self.assertEqual(self.effects(), [])
 
     def test_a_refused_request_applies_nothing(self) -> None:
         app, good = holdfast.Receiver(self.connect, record, token="secret"), batch([1])
@@ -285,9 +290,11 @@ class SQLiteTest(ProgramTest):
             record(connection, entry)
 
         for apply in commits, commits_in_sql, swallows, rolls_back, is_never_awaited:
-            self.assertEqual(post(holdfast.Receiver(self.connect, apply), batch([1, 2])), 503, apply)
+            self.assertEqual(
+                post(holdfast.Receiver(self.connect, apply, allow_anonymous=True), batch([1, 2])), 503, apply
+            )
         busy = self.connect()
-        app = holdfast.Receiver(busy, record)
+        app = holdfast.Receiver(busy, record, allow_anonymous=True)
         self.assertEqual(post(app, b""), 200)
         busy.execute("BEGIN")
         self.assertEqual(post(app, batch([1, 2])), 503)
@@ -296,7 +303,7 @@ class SQLiteTest(ProgramTest):
 
     def test_a_lost_connection_fails_a_probe_and_is_replaced(self) -> None:
         first = self.connect()
-        app = holdfast.Receiver([self.connect(), first].pop, record)
+        app = holdfast.Receiver([self.connect(), first].pop, record, allow_anonymous=True)
         post(app, batch([1]))
         first.close()
         self.assertEqual([post(app, b""), post(app, batch([1, 2]))], [503, 200])
@@ -381,7 +388,7 @@ class PostgresTest(SQLiteTest):
             connection.execute("RESET ALL")
 
         with psycopg.connect(self.database, **options) as connection:
-            app = holdfast.Receiver(connection, observe)
+            app = holdfast.Receiver(connection, observe, allow_anonymous=True)
             post(app, batch([1]), holdfast_stream="s")
             post(app, batch([1, 2, 3]), holdfast_stream="s", holdfast_after=1)
             observe(connection, None)
@@ -394,7 +401,9 @@ class PostgresTest(SQLiteTest):
         insert, count = "INSERT INTO effects SELECT count(*), count(*) FROM effects", 0
         for threshold, encoding in (0, "UTF8"), (1, "UTF8"), (None, "SQL_ASCII"):
             connection = psycopg.connect(self.database, prepare_threshold=threshold, client_encoding=encoding)
-            app = holdfast.Receiver(self.enterContext(connection), run_script, tenant_scope="entry")
+            app = holdfast.Receiver(
+                self.enterContext(connection), run_script, tenant_scope="entry", allow_anonymous=True
+            )
             for change in *changes, "CLOSE ALL":
                 body = scripts(change, f"{insert}; {change}", first=2 * count)
                 self.assertEqual(post(app, body, holdfast_stream="s"), 200, (threshold, change))
@@ -410,7 +419,7 @@ class PostgresTest(SQLiteTest):
             self.assertEqual((post(self.app, batch([1]), holdfast_stream="s"), self.effects()), (503, []))
 
     def test_a_batch_that_draws_from_a_sequence_is_refused_until_the_advice_is_followed(self) -> None:
-        app, excluded = holdfast.Receiver(self.connect, run_script), []
+        app, excluded = holdfast.Receiver(self.connect, run_script, allow_anonymous=True), []
         self.assertEqual(post(app, scripts("SELECT")), 200)
         self.observer.execute("""
             CREATE TABLE notes (id serial); CREATE TABLE "Tags" (id int GENERATED ALWAYS AS IDENTITY);
@@ -430,14 +439,14 @@ class PostgresTest(SQLiteTest):
             self.assertEqual((response.status_code, self.effects()), (503, list(range(1, number))), script)
             self.assertIn(f"excluded_columns={[name]}", response.text)
             excluded.append(name)
-            app = holdfast.Receiver(self.connect, run_script, excluded_columns=excluded)
+            app = holdfast.Receiver(self.connect, run_script, excluded_columns=excluded, allow_anonymous=True)
             self.assertEqual(post(app, body), 200)
         with self.assertRaisesRegex(TypeError, "list of names"):
-            holdfast.Receiver(self.connect, run_script, excluded_columns="notes.id")
+            holdfast.Receiver(self.connect, run_script, excluded_columns="notes.id", allow_anonymous=True)
 
     def test_explicit_ids_migrations_other_sessions_and_the_tables_of_django_may_involve_a_sequence(self) -> None:
         app, tables = (
-            holdfast.Receiver(self.connect, run_script),
+            holdfast.Receiver(self.connect, run_script, allow_anonymous=True),
             ["django_migrations", "auth_user", "auth_user_groups"],
         )
         entries = [
@@ -464,7 +473,9 @@ class PostgresTest(SQLiteTest):
     def test_a_frozen_worker_makes_the_others_fail_and_then_loses_its_lock(self) -> None:
         entered, release, threads = threading.Event(), threading.Event(), self.enterContext(ThreadPoolExecutor())
         self.addCleanup(release.set)
-        frozen = holdfast.Receiver(self.connect, lambda *call: (record(*call), entered.set(), release.wait()))
+        frozen = holdfast.Receiver(
+            self.connect, lambda *call: (record(*call), entered.set(), release.wait()), allow_anonymous=True
+        )
         self.enterContext(mock.patch.multiple("holdfast._postgres", LOCK_SECONDS=0.01, IDLE_SECONDS=2))
         first, statuses = threads.submit(post, frozen, batch([1])), []
         entered.wait()
@@ -481,6 +492,6 @@ class PostgresTest(SQLiteTest):
         def apply(connection: Any, entry: holdfast.Entry) -> None:
             connection.execute("INSERT INTO effects VALUES (%s, %s)", [entry.position, entry.position])
 
-        apps = [holdfast.Receiver(connect, apply) for _ in range(2)]
+        apps = [holdfast.Receiver(connect, apply, allow_anonymous=True) for _ in range(2)]
         self.assertEqual([post(apps[n % 2], batch([n]), holdfast_stream="s") for n in range(16)], [200] * 16)
         self.assertEqual(self.effects(), list(range(16)))

@@ -21,7 +21,9 @@ class SQLiteFeatureTest(unittest.TestCase):
         attached = "ATTACH ':memory:' AS other; " + LINKS.replace("links", "other.links", 1)
         for schema in attached, f"{LINKS}; CREATE TABLE legacy (id REFERENCES legacy (id))":
             with self.subTest(schema=schema):
-                app = holdfast.Receiver(self.connect(f"PRAGMA foreign_keys = ON; {schema}"), run_script)
+                app = holdfast.Receiver(
+                    self.connect(f"PRAGMA foreign_keys = ON; {schema}"), run_script, allow_anonymous=True
+                )
                 self.assertEqual(post(app, scripts(CHILD, PARENT)), 422)
                 self.assertEqual(post(app, scripts(f"PRAGMA defer_foreign_keys = ON; {CHILD}")), 422)
                 self.assertEqual(post(app, scripts(f"{CHILD}; {PARENT}")), 200)
@@ -32,4 +34,6 @@ class SQLiteFeatureTest(unittest.TestCase):
                 connection.execute("INSERT OR ROLLBACK INTO links VALUES (1, NULL)")
             connection.execute("SAVEPOINT own")
 
-        self.assertEqual(post(holdfast.Receiver(self.connect(LINKS), apply), scripts("first", "second")), 503)
+        self.assertEqual(
+            post(holdfast.Receiver(self.connect(LINKS), apply, allow_anonymous=True), scripts("first", "second")), 503
+        )

@@ -74,7 +74,12 @@ class PoolChecks:
         for selection in SELECTIONS:
             for as_source in (lambda connection: connection), (lambda connection: lambda: connection):
                 with pool.connection() as connection:
-                    self.send(holdfast.Receiver(as_source(connection), run_script, tenant_scope=self.scope), selection)
+                    self.send(
+                        holdfast.Receiver(
+                            as_source(connection), run_script, tenant_scope=self.scope, allow_anonymous=True
+                        ),
+                        selection,
+                    )
                 self.assertEqual(tenant_of(pool.getconn), DEFAULT, selection)
 
     def test_django_returns_no_tenant_to_its_pool(self) -> None:

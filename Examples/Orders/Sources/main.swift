@@ -11,11 +11,14 @@ let pairs = try arguments.dropFirst(3).map { (try RegionID(String($0.prefix { $0
 let regions = pairs.map(\.0)
 let urls = Dictionary(pairs) { $1 }.compactMapValues { URL(string: String($0.dropFirst())) }
 guard let home = regions.last, let region = try? RegionID(arguments[1]), let homeURL = urls[home],
-    let host = urls[region]?.host(), let port = urls[region]?.port
+    let host = urls[region]?.host(), let port = urls[region]?.port,
+    let token = ProcessInfo.processInfo.environment["REGION_TOKEN"]
 else {
     print("usage: orders REGION DIRECTORY REGION=URL...   with the URL of every region, such as us=http://10.0.0.1:80")
+    print("The variable REGION_TOKEN must have a secret that all regions share.")
     exit(64)
 }
+let credentials = ["Authorization": "Bearer \(token)"]
 
 // A DatabaseQueue syncs each commit. A DatabasePool does not, unless you set PRAGMA synchronous = FULL.
 var options = Configuration()
@@ -36,10 +39,10 @@ if region == home {
         at: arguments[2] + "/store",
         applying: configuration
     )
-    let sinks = urls.mapValues { HTTPSink(url: $0.appending(path: "writes")) }
+    let sinks = urls.mapValues { HTTPSink(url: $0.appending(path: "writes"), headers: credentials) }
     service = RegionService(controller, sinks: sinks, outbox: outbox, writesCommute: true)
 } else {
-    let link = HTTPLink(urls: [homeURL.appending(path: "link")])
+    let link = HTTPLink(urls: [homeURL.appending(path: "link")], headers: credentials)
     service = RegionService(region, regions: regions, controller: link, outbox: outbox, writesCommute: true)
 }
 
@@ -69,11 +72,12 @@ router.put("orders/:id") { [service, database, urls, region] request, context ->
 
 router.get("orders") { [database] _, _ in try await database.read { try Order.fetchAll($0) } }
 
-// The two routes between the regions. In production, let only your own regions reach them.
-router.post("writes") { [service, database] request, _ -> Response in
+// The two routes between the regions.
+router.post("writes") { [service, database, token] request, _ -> Response in
+    let caller = Caller(authorization: request.headers[.authorization], expecting: token)
     let body = try await request.body.collect(upTo: 32 << 20).readableBytesView
     let headers = request.headers.map { ($0.name.rawName, $0.value) }
-    let result = try await service.receiveOnce(headers: headers, body: body) { batch in
+    let result = try await service.receiveOnce(headers: headers, body: body, from: caller) { batch in
         try await database.write { db in
             try batch.apply(query: { try String.fetchAll(db, sql: $0) }) { new in
                 for write in new { try JSONDecoder().decode(Order.self, from: Data(write.value)).insert(db) }
@@ -87,8 +91,13 @@ router.post("writes") { [service, database] request, _ -> Response in
     for (name, value) in result.headers { if let name = HTTPField.Name(name) { response.headers[name] = value } }
     return response
 }
-router.post("link") { [service] request, _ in
-    ByteBuffer(bytes: await service.answer(try await request.body.collect(upTo: 32 << 20).readableBytesView))
+router.post("link") { [service, token] request, _ -> Response in
+    let caller = Caller(authorization: request.headers[.authorization], expecting: token)
+    let result = await service.respond(
+        to: try await request.body.collect(upTo: 32 << 20).readableBytesView,
+        from: caller
+    )
+    return Response(status: .init(code: result.status), body: .init(byteBuffer: ByteBuffer(bytes: result.body)))
 }
 
 // After SIGTERM the server ends first, and then the service.

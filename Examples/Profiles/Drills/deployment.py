@@ -18,6 +18,7 @@ from typing import Any, TypeVar
 from databases import Databases, Rows
 
 RELAY = pathlib.Path(__file__).resolve().parents[3] / "Tests/TestSupport/Etcd/relay.py"
+TOKEN = os.urandom(16).hex()
 REQUESTS = itertools.count()
 Value = TypeVar("Value")
 
@@ -105,7 +106,7 @@ class Deployment:
             "ap",
             *(f"{r}={p}" for r, p in ports.items()),
         ]
-        environment |= self.databases.environment(self.root / region) | {"PORT": str(self.port(name))}
+        environment |= self.databases.environment(self.root / region) | {"PORT": str(self.port(name)), "TOKEN": TOKEN}
         self.spawn(name, [str(word) for word in command], environment)
         until(f"{name} listens", lambda: call(self.port(name), "GET", "/")[0])
 

@@ -12,7 +12,7 @@ import time
 
 from clients import Clients
 from databases import Databases, Postgres, SQLite
-from deployment import Deployment, call, until
+from deployment import TOKEN, Deployment, call, until
 
 ROUND_TRIP = 0.1
 REPLICAS = ["r1", "r2", "r3"]
@@ -42,6 +42,8 @@ class Replicated(Deployment):
                 f"--listen=127.0.0.1:{self.port(name)}",
             ]
             options += [f"--region={r}=http://127.0.0.1:{self.route('replicas', r)}/writes" for r in self.regions]
+            (headers := self.root / f"{name}.headers").write_text(f"Authorization: Bearer {TOKEN}\n")
+            options += [f"--region-headers={r}={headers}" for r in self.regions]
             (self.root / name).mkdir(exist_ok=True)
             self.spawn(name, [self.node, self.root / name, *options], {})
             until(f"{name} listens", lambda: call(self.port(name), "GET", "/live")[0])

@@ -5,8 +5,8 @@ private import HoldfastPlatform
 
 /// Connects a region to the controller of a `RegionService` over HTTP, with one `POST` for each message.
 ///
-/// In the region that hosts the store, your route passes the body to `RegionService.answer`, and returns the result
-/// with status 200. `holdfast-node` serves that route at `/link`. Proxies are configured by the environment, as for
+/// In the region that hosts the store, your route passes the body to `RegionService.respond(to:from:)`, and returns
+/// the result. `holdfast-node` serves that route at `/link`. Proxies are configured by the environment, as for
 /// ``HTTPSink``.
 public final class HTTPLink: ControllerLink {
     private static let silenceSecondsMax: UInt64 = 10

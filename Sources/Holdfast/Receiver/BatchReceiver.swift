@@ -11,7 +11,8 @@ internal import ReplayStore
 /// link. Create one per process, and call it from your route, with any HTTP server:
 ///
 /// ```swift
-/// let response = try await receiver.receiveOnce(headers: headers, body: body) { batch in
+/// let caller = Caller(authorization: authorization, expecting: token)
+/// let response = try await receiver.receiveOnce(headers: headers, body: body, from: caller) { batch in
 ///     try await batch.apply(recordingIn: ledger) { new in try await store(new) }
 /// }
 /// // Respond with response.status, response.headers and response.body.
@@ -30,8 +31,8 @@ public final class BatchReceiver: Sendable {
     public struct Response: Sendable, Hashable {
         /// The status, which is 200 if the batch was applied.
         ///
-        /// Otherwise nothing was applied: 400 for a malformed request, 413 for a body that is too large,
-        /// 415 for an unknown encoding, 425 for a batch whose predecessor has not been applied, and 503 while
+        /// Otherwise nothing was applied: 400 for a malformed request, 401 without the token, 413 for a body that is
+        /// too large, 415 for an unknown encoding, 425 for a batch whose predecessor has not been applied, and 503 while
         /// another batch is being applied.
         public let status: Int
         /// The receipt, and the headers that announce compression and pipelining to the sender.
@@ -79,6 +80,7 @@ public final class BatchReceiver: Sendable {
     /// - Parameters:
     ///   - headers: The names and values of the request's headers; the case of the names does not matter.
     ///   - body: The body as it has arrived.
+    ///   - caller: The result of checking the request's token.
     ///   - rejectsOlderEpochs: Whether applying a batch throws `staleEpoch` if a sender with a higher epoch has written.
     ///   - commit: Calls one of the batch's `apply` methods, and commits. It is also called for a probe.
     /// - Returns: The response to send.
@@ -87,13 +89,14 @@ public final class BatchReceiver: Sendable {
     public func receiveOnce(
         headers: some Sequence<(String, String)>,
         body: some Sequence<UInt8>,
+        from caller: Caller,
         rejectsOlderEpochs: Bool = false,
         _ commit: (_ batch: ReceivedBatch) async throws -> Void
     ) async rethrows -> Response {
         let fields = Self.fields(headers)
         let confirmed = fields[DeliveryHeader.confirmed.lowercased()].flatMap(WriteIdentity.init(text:))
         let epoch = fields[DeliveryHeader.epoch.lowercased()].flatMap { UInt64($0) }
-        return try await respond(fields, Array(body)) { entries in
+        return try await respond(fields, Array(body), from: caller) { entries in
             let result = Lock<ReceivedBatch.Report?>(nil)
             try await commit(
                 ReceivedBatch(
@@ -117,11 +120,12 @@ public final class BatchReceiver: Sendable {
 
     /// Handles one request, and passes its entries to `apply` once all earlier entries of their queue are applied.
     ///
-    /// Unlike ``receiveOnce(headers:body:rejectsOlderEpochs:_:)``, this neither deduplicates nor notices a restore.
+    /// Unlike ``receiveOnce(headers:body:from:rejectsOlderEpochs:_:)``, this neither deduplicates nor notices a restore.
     ///
     /// - Parameters:
     ///   - headers: The names and values of the request's headers; the case of the names does not matter.
     ///   - body: The body as it has arrived.
+    ///   - caller: The result of checking the request's token.
     ///   - apply: Stores the entries durably. A batch can be redelivered, so deduplicate the writes. It is not called
     ///     for a probe, which has no entries.
     /// - Returns: The response to send.
@@ -130,9 +134,10 @@ public final class BatchReceiver: Sendable {
     public func receive(
         headers: some Sequence<(String, String)>,
         body: some Sequence<UInt8>,
+        from caller: Caller,
         apply: (_ entries: [QueueEntry]) async throws -> Void
     ) async rethrows -> Response {
-        try await respond(Self.fields(headers), Array(body)) { entries in
+        try await respond(Self.fields(headers), Array(body), from: caller) { entries in
             if !entries.isEmpty { try await apply(entries) }
             return .success([:])
         }
@@ -146,8 +151,10 @@ public final class BatchReceiver: Sendable {
     private func respond(
         _ fields: [String: String],
         _ body: [UInt8],
+        from caller: Caller,
         apply: ([QueueEntry]) async throws -> Result<[String: String], Refusal>
     ) async rethrows -> Response {
+        if let reason = caller.refusal { return response(Refusal(status: 401, reason: reason)) }
         let stream = fields[DeliveryHeader.stream.lowercased()]
         let (entries, region): ([QueueEntry], RegionID?)
         do throws(Refusal) {

@@ -8,7 +8,7 @@ public import ReplayStore
 /// and the sender's epoch, and tells the sender if your data lacks a write that it had confirmed, as after a restore.
 ///
 /// ```swift
-/// let response = try await receiver.receiveOnce(headers: headers, body: body) { batch in
+/// let response = try await receiver.receiveOnce(headers: headers, body: body, from: caller) { batch in
 ///     try await transaction { query in  // Yours: BEGIN, then COMMIT, or ROLLBACK after an error.
 ///         try await batch.apply(query: query) { new in try await store(new) }
 ///     }

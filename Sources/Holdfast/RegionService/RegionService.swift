@@ -210,32 +210,41 @@ public final class RegionService: Sendable {
     }
 
     /// Handles a request with the writes of other regions, as
-    /// ``BatchReceiver/receiveOnce(headers:body:rejectsOlderEpochs:_:)`` does.
+    /// ``BatchReceiver/receiveOnce(headers:body:from:rejectsOlderEpochs:_:)`` does.
     ///
-    /// A body can be up to 32 MiB long. Accept requests only from your own regions.
+    /// A body can be up to 32 MiB long.
     public func receiveOnce(
         headers: some Sequence<(String, String)>,
         body: some Sequence<UInt8>,
+        from caller: Caller,
         _ commit: (_ batch: ReceivedBatch) async throws -> Void
     ) async rethrows -> BatchReceiver.Response {
-        try await receiver.receiveOnce(headers: headers, body: body, commit)
+        try await receiver.receiveOnce(headers: headers, body: body, from: caller, commit)
     }
 
-    /// Handles a request with the writes of other regions, as ``BatchReceiver/receive(headers:body:apply:)`` does.
+    /// Handles a request with the writes of other regions, as
+    /// ``BatchReceiver/receive(headers:body:from:apply:)`` does.
     ///
-    /// A body can be up to 32 MiB long. Accept requests only from your own regions.
+    /// A body can be up to 32 MiB long.
     public func receive(
         headers: some Sequence<(String, String)>,
         body: some Sequence<UInt8>,
+        from caller: Caller,
         apply: (_ entries: [QueueEntry]) async throws -> Void
     ) async rethrows -> BatchReceiver.Response {
-        try await receiver.receive(headers: headers, body: body, apply: apply)
+        try await receiver.receive(headers: headers, body: body, from: caller, apply: apply)
+    }
+
+    /// Handles the body of a `POST` from the `HTTPLink` of another region, which can be up to 32 MiB long.
+    public func respond(to body: some Sequence<UInt8>, from caller: Caller) async -> ReplicatedDatabase.Response {
+        if let refusal = caller.refusal { return .init(status: 401, body: Array(refusal.utf8)) }
+        return .init(status: 200, body: await answer(body))
     }
 
     /// Handles a message from the ``ControllerLink`` of another region; errors are encoded in the response.
     ///
-    /// A message requests a lease or appends writes, and can be up to 32 MiB long. Accept messages only from your own
-    /// regions.
+    /// A message requests a lease or appends writes, so your transport must have authenticated its sender. For HTTP,
+    /// ``respond(to:from:)`` does that.
     public func answer(_ message: some Sequence<UInt8>) async -> [UInt8] {
         guard let home else {
             let text = "Region '\(region)' has no controller. Nothing was changed. Link to the region with the store."

@@ -11,8 +11,9 @@ extension ReplicatedDatabase {
 
     /// Handles the body of a `POST` to either route between the regions, `/writes` or `/link`.
     ///
-    /// A body can be up to 32 MiB long. Accept requests only from your own regions and store.
-    public func respond(to body: some Sequence<UInt8>) async -> Response {
+    /// A body can be up to 32 MiB long.
+    public func respond(to body: some Sequence<UInt8>, from caller: Caller) async -> Response {
+        if let refusal = caller.refusal { return Response(status: 401, body: Array(refusal.utf8)) }
         let message = Array(body)
         // A link reports errors with status 200, which a sink would take for a delivery. So everything that is not
         // certainly from a link goes to `receive`.

@@ -36,6 +36,8 @@ extension ReplicatedController {
     }
 
     /// Handles a request from the `ControllerLink` of a `RegionService`, and returns the encoded response or error.
+    ///
+    /// Your route must have authenticated the sender, for example with a `Caller`.
     public func answer(_ message: some Sequence<UInt8>) async -> [UInt8] {
         await ReplicatedQueues(self).respond(toLinkMessage: Array(message))
     }

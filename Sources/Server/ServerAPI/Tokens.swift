@@ -58,16 +58,9 @@ package struct Tokens: Sendable {
     package var own: String { all.first.map { String(decoding: $0.token, as: UTF8.self) } ?? "" }
 
     /// Authenticates an `Authorization` header; a token that is listed twice gets the higher of its roles.
-    ///
-    /// Tokens are compared in constant time, so the timing does not reveal how many characters match.
     package func authenticate(_ authorization: String?) -> APIRequest.Access {
-        let words = (authorization ?? "").split(separator: " ")
-        guard words.count == 2, words[0].lowercased() == "bearer" else { return .missingToken }
-        var found: Entry?
-        for entry in all where entry.token.count == words[1].utf8.count {
-            let difference = zip(entry.token, words[1].utf8).reduce(into: 0 as UInt8) { $0 |= $1.0 ^ $1.1 }
-            if difference == 0, found.map({ $0.role < entry.role }) ?? true { found = entry }
-        }
+        guard let given = BearerToken(authorization) else { return .missingToken }
+        let found = all.filter { given.equals($0.token) }.max { $0.role < $1.role }
         return found.map { .token($0.role, name: $0.name) } ?? .unknownToken
     }
 }

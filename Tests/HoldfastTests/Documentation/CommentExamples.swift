@@ -64,11 +64,12 @@ enum CommentExamples {
         _ receiver: BatchReceiver,
         headers: [(String, String)],
         body: [UInt8],
+        caller: Caller,
         transaction: ((_ query: (String) async throws -> [String]) async throws -> Void) async throws -> Void,
         store: @escaping ([OutstandingWrite]) async throws -> Void
     ) async throws -> BatchReceiver.Response {
         // begin example
-        let response = try await receiver.receiveOnce(headers: headers, body: body) { batch in
+        let response = try await receiver.receiveOnce(headers: headers, body: body, from: caller) { batch in
             try await transaction { query in  // Yours: BEGIN, then COMMIT, or ROLLBACK after an error.
                 try await batch.apply(query: query) { new in try await store(new) }
             }
@@ -81,11 +82,14 @@ enum CommentExamples {
         _ receiver: BatchReceiver,
         headers: [(String, String)],
         body: [UInt8],
+        authorization: String?,
+        token: String,
         ledger: AppliedLedger,
         store: ([OutstandingWrite]) async throws -> Void
     ) async throws -> BatchReceiver.Response {
         // begin example
-        let response = try await receiver.receiveOnce(headers: headers, body: body) { batch in
+        let caller = Caller(authorization: authorization, expecting: token)
+        let response = try await receiver.receiveOnce(headers: headers, body: body, from: caller) { batch in
             try await batch.apply(recordingIn: ledger) { new in try await store(new) }
         }
         // Respond with response.status, response.headers and response.body.

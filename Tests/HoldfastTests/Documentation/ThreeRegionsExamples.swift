@@ -19,6 +19,7 @@ func threeRegions1(_ directory: String) async throws {
         apply: { write in try await MyEdit(json: write.value).apply(on: connection) }
     )
     backend.requestRetentionMilliseconds = 7 * 86_400_000
+    let headers = ["Authorization": "Bearer \(token)"]
     let replicated: ReplicatedDatabase
     if region == "ap" {
         var configuration = FailoverConfiguration(local: "ap", firstPrimary: "us", regions: ["us", "eu", "ap"])
@@ -26,12 +27,15 @@ func threeRegions1(_ directory: String) async throws {
         configuration.automaticFailover = true
         let store = directory + "/store"
         let controller = try await RegionFailoverController.openOrCreate(at: store, applying: configuration)
-        let sinks: [RegionID: any ReplayTarget] = [
-            "us": HTTPSink(url: usWrites), "eu": HTTPSink(url: euWrites), "ap": HTTPSink(url: apWrites),
-        ]
+        let urls: [RegionID: URL] = ["us": usWrites, "eu": euWrites, "ap": apWrites]
+        let sinks = urls.mapValues { HTTPSink(url: $0, headers: headers) }
         replicated = ReplicatedDatabase(controller, sinks: sinks, backend: backend)
     } else {
-        replicated = ReplicatedDatabase(region, controller: HTTPLink(urls: [apLink]), backend: backend)
+        replicated = ReplicatedDatabase(
+            region,
+            controller: HTTPLink(urls: [apLink], headers: headers),
+            backend: backend
+        )
     }
     try await replicated.run()
 }
@@ -68,6 +72,7 @@ private struct MyEdit {
 }
 
 private let (name, scratchDatabase, connection) = ("us", "scratch", MyConnection())
+private let token = "secret"
 private let usWrites = URL(fileURLWithPath: "/")
 private let (euWrites, apWrites, apLink) = (usWrites, usWrites, usWrites)
 

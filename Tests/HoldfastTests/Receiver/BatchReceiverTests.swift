@@ -26,7 +26,7 @@ import Testing
     }
 
     private func post(_ body: [UInt8], _ headers: [String: String]) async -> BatchReceiver.Response {
-        await receiver.receive(headers: headers.map { ($0, $1) }, body: body) { entries in
+        await receiver.receive(headers: headers.map { ($0, $1) }, body: body, from: .anybody) { entries in
             applied.withLock { $0 += entries.map(\.position) }
         }
     }
@@ -35,6 +35,22 @@ import Testing
         var headers = ["HOLDFAST-STREAM": stream]
         headers["holdfast-after"] = after.map { "\($0)" }
         return await post(Self.lines(position...position), headers).status
+    }
+
+    @Test("only a request with the token is applied, and a receiver without one accepts nobody") func tokens() async {
+        let cases: [(given: String?, token: String?, status: Int)] = [
+            ("Bearer secret", "secret", 200), ("bearer secret", "secret\n", 200), (nil, "secret", 401),
+            ("Bearer secreT", "secret", 401), ("Bearer secre", "secret", 401), ("Basic secret", "secret", 401),
+            (nil, nil, 401), ("Bearer secret", nil, 401), ("Bearer ", "", 401),
+        ]
+        for (given, token, status) in cases {
+            var isApplied = false
+            let caller = Caller(authorization: given, expecting: token)
+            let response = await receiver.receive(headers: [], body: Self.lines(1...1), from: caller) { _ in
+                isApplied = true
+            }
+            #expect(response.status == status && isApplied == (status == 200), "\(given ?? "") for \(token ?? "")")
+        }
     }
 
     @Test("a batch that arrives early is applied after its predecessor") func order() async throws {
@@ -49,7 +65,8 @@ import Testing
 
     @Test("one batch is applied at a time, and another request gives up after five seconds") func turns() async throws {
         let (isRunning, gate) = (Lock(false), QueueSignal())
-        async let first = receiver.receive(headers: [(String, String)](), body: Self.lines(1...2)) { _ in
+        async let first = receiver.receive(headers: [(String, String)](), body: Self.lines(1...2), from: .anybody) {
+            _ in
             isRunning.withLock { $0 = true }
             await gate.wait(for: nil, after: 0)
         }
@@ -71,7 +88,7 @@ import Testing
         let ledger = try await AppliedLedger.create(at: directory.appending("ledger"))
         func missing(_ body: [UInt8], confirmed: UInt64, epoch: Int = 2) async throws -> String? {
             let headers = [("Holdfast-Confirmed", write(confirmed).identity.text), ("Holdfast-Epoch", "\(epoch)")]
-            let response = try await receiver.receiveOnce(headers: headers, body: body) { batch in
+            let response = try await receiver.receiveOnce(headers: headers, body: body, from: .anybody) { batch in
                 try await batch.apply(recordingIn: ledger) { new in applied.withLock { $0 += new.map(\.sequence) } }
             }
             #expect(response.status == 200 && response.headers["Holdfast-Epoch"] == "2")
@@ -81,7 +98,8 @@ import Testing
         #expect(try await missing(Self.lines(3...4), confirmed: 3, epoch: 1) == nil)
         #expect(try await missing([], confirmed: 5) == write(5).identity.text)
         #expect(applied.withLock { $0 } == [2, 3, 4] && ledger.highestEpoch == 2)
-        let skipped = await receiver.receiveOnce(headers: [(String, String)](), body: Self.lines(5...5)) { _ in }
+        let skipped = await receiver.receiveOnce(headers: [(String, String)](), body: Self.lines(5...5), from: .anybody)
+        { _ in }
         #expect(skipped.status == 503)
         await ledger.close()
     }
@@ -107,7 +125,8 @@ import Testing
         async let third = post(3, after: 2)
         try await until { receiver.reorderBuffer.heldBatches == 1 }
         await #expect(throws: Failed.self) {
-            try await receiver.receive(headers: [("Holdfast-Stream", "a")], body: Self.lines(2...2)) { _ in
+            try await receiver.receive(headers: [("Holdfast-Stream", "a")], body: Self.lines(2...2), from: .anybody) {
+                _ in
                 throw Failed()
             }
         }

@@ -49,7 +49,7 @@ import Testing
         {
             let after = options.after.map { [(DeliveryHeader.after, "\($0)")] } ?? []
             let headers = [(DeliveryHeader.stream, options.stream)] + after
-            return try await receiver.receive(headers: headers, body: batch.jsonLines) { entries in
+            return try await receiver.receive(headers: headers, body: batch.jsonLines, from: .anybody) { entries in
                 let sequences = entries.map(\.write.sequence)
                 if let refused, sequences.contains(refused) { throw Refused() }
                 seen.withLock { seen in applied.withLock { $0 += sequences.filter { seen.insert($0).inserted } } }

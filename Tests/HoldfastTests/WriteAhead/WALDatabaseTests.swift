@@ -128,11 +128,13 @@ import Testing
                     try Task.checkCancellation()
                 }
             }
-            task.withLock { $0 = Task { await d.eu.database.respond(to: message).status } }
+            task.withLock { $0 = Task { await d.eu.database.respond(to: message, from: .anybody).status } }
             #expect(await task.withLock { $0 }?.value == 200)
             #expect(try d.eu.items == ["a=1", "first=1"])
             // A sink of plain writes would take status 200 for a delivery.
-            #expect(await d.eu.database.respond(to: #"{"key":"k","value":"v"}"#.utf8).status == 500)
+            #expect(await d.eu.database.respond(to: #"{"key":"k","value":"v"}"#.utf8, from: .anybody).status == 500)
+            let stranger = Caller(authorization: nil, expecting: "secret")
+            #expect(await d.eu.database.respond(to: message, from: stranger).status == 401)
         }
     }
 

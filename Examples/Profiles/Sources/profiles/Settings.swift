@@ -10,6 +10,7 @@ struct Settings {
           DATABASE  a connection string for PostgreSQL that begins with host=; default: DIRECTORY/data.sqlite
           PORT      the port to listen on, for a second process of a region
           REPLICAS  the URLs of holdfast-node's route /link, separated by commas, instead of a store in STORE_REGION
+          TOKEN     the secret with which the regions call each other; required
         """
 
     let region: RegionID
@@ -21,9 +22,14 @@ struct Settings {
     let database: String
     let port: UInt16
     let comparesRows: Bool
+    let token: String
+
+    /// The headers of a request to another region.
+    var credentials: [String: String] { ["Authorization": "Bearer \(token)"] }
 
     init?(_ arguments: [String], _ environment: [String: String]) {
-        guard arguments.count > 4, let region = try? RegionID(arguments[1]), let home = try? RegionID(arguments[3])
+        guard arguments.count > 4, let region = try? RegionID(arguments[1]), let home = try? RegionID(arguments[3]),
+            let token = environment["TOKEN"]
         else {
             return nil
         }
@@ -43,5 +49,6 @@ struct Settings {
         (self.region, directory, self.regions, self.urls, self.port) = (region, arguments[2], regions, urls, port)
         database = environment["DATABASE"] ?? directory + "/data.sqlite"
         comparesRows = environment["COMPARE"] != "off"
+        self.token = token
     }
 }

@@ -44,10 +44,10 @@ if settings.links.isEmpty {
     } catch {
         exit(1, saying: "\(error)")
     }
-    let sinks = settings.urls.mapValues { HTTPSink(url: $0.appending(path: "writes")) }
+    let sinks = settings.urls.mapValues { HTTPSink(url: $0.appending(path: "writes"), headers: settings.credentials) }
     replicated = ReplicatedDatabase(controller, sinks: sinks, backend: backend)
 } else {
-    let link = HTTPLink(urls: settings.links)
+    let link = HTTPLink(urls: settings.links, headers: settings.credentials)
     replicated = ReplicatedDatabase(settings.region, controller: link, backend: backend)
 }
 
@@ -59,7 +59,7 @@ if settings.links.isEmpty {
     )
 }
 
-let routes = ClosureHTTPHandler { [replicated, reader] request in
+let routes = ClosureHTTPHandler { [replicated, reader, token = settings.token] request in
     let (path, body) = (request.path.split(separator: "/").map(String.init), try await request.bodyData)
     switch (request.method, path.first, path.count) {
     // POST /changes/REQUEST. The client chooses the ID, and repeats the request in any region after a 503.
@@ -81,9 +81,10 @@ let routes = ClosureHTTPHandler { [replicated, reader] request in
         } catch {
             return response(503, "\(error)".utf8)
         }
-    // The two routes between the regions. In production, let only your own regions reach them.
+    // The two routes between the regions.
     case (.POST, "writes", 1), (.POST, "link", 1):
-        let reply = await replicated.respond(to: body)
+        let caller = Caller(authorization: request.headers[.authorization], expecting: token)
+        let reply = await replicated.respond(to: body, from: caller)
         return response(reply.status, reply.body)
     default: return response(path.isEmpty ? 200 : 404)
     }
