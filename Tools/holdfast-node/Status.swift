@@ -28,8 +28,8 @@ struct Status: AsyncParsableCommand {
         case table, json
     }
 
-    @Option(help: ArgumentHelp("The URL of a node's HTTP API.", valueName: "url"))
-    var node = "http://127.0.0.1:7001"
+    @Option(help: ArgumentHelp("The URL of a node's HTTP API, or its HOST:PORT.", valueName: "url"))
+    var node = "127.0.0.1:7001"
     @Option(help: "table or json (default: table on a terminal, otherwise json).")
     var format: Format?
 
@@ -39,12 +39,16 @@ struct Status: AsyncParsableCommand {
     private static let responseTimeoutMilliseconds: Int64 = 15_000
 
     func run() async throws {
-        let node = HTTPAddress.withoutUser(node.trimmingWhitespace)
-        let address = (node.contains("://") ? node : "http://\(node)").withoutFinalSlashes
+        let (node, client) = (HTTPAddress.withoutUser(node.trimmingWhitespace), try client())
+        let address = (node.contains("://") ? node : "\(client.needsTLS ? "https" : "http")://\(node)")
+            .withoutFinalSlashes
         guard let url = try? HTTPAddress(address + "/status").url, url.fragment() == nil, url.query() == nil else {
             throw ValidationError("--node is not an address such as http://10.0.0.1:7001.")
         }
-        let response = try await fetchStatus(url, address)
+        guard !client.needsTLS || url.scheme?.lowercased() == "https" else {
+            throw ValidationError("--node cannot be used: \(HTTPClientTLS.plainTokenFault).")
+        }
+        let response = try await fetchStatus(url, address, with: client)
         guard let json = try? JSON(parsing: response), case .object(let members) = json,
             let status = try? ClusterStatus(json)
         else {
@@ -66,7 +70,7 @@ struct Status: AsyncParsableCommand {
         try output.write(Array((lines.joined(separator: "\n") + "\n").utf8))
     }
 
-    private func fetchStatus(_ url: URL, _ address: String) async throws -> [UInt8] {
+    private func client() throws -> ReplicaClient {
         var files = credentials
         let variables = NodeCredentials.tls
         var settings = HTTPClientTLS.Settings(prefix: "--http-")
@@ -78,10 +82,9 @@ struct Status: AsyncParsableCommand {
             settings.certificate = variables.settings.certificate
             settings.key = variables.privateKeyPath == nil ? settings.certificate : variables.settings.key
         }
-        let client: ReplicaClient
         do throws(Credentials.Fault) {
             let loop = MultiThreadedEventLoopGroup.singleton.next()
-            client = ReplicaClient(
+            return ReplicaClient(
                 credentials: try Credentials(files, named: settings),
                 token: NodeCredentials.token,
                 on: loop
@@ -89,6 +92,9 @@ struct Status: AsyncParsableCommand {
         } catch {
             throw ValidationError(error.description)
         }
+    }
+
+    private func fetchStatus(_ url: URL, _ address: String, with client: ReplicaClient) async throws -> [UInt8] {
         let response: (status: Int, body: [UInt8])
         do throws(ReplicaClient.Failure) {
             response = try await client.read(url, atMost: Self.responseTimeoutMilliseconds)

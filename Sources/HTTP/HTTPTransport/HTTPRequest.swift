@@ -26,11 +26,20 @@ extension CurlRequest {
             }
             all[all.name(name)] = value
         }
+        if tls.authorityPath != nil, url.scheme?.lowercased() != "https", all[all.name("Authorization")] != nil {
+            throw ReplayMisdirected(own: "\(url.shown) cannot be used: \(HTTPClientTLS.plainTokenFault).")
+        }
         // libcurl sets Content-Length itself.
         all[all.name("Content-Length")] = nil
         self.init(method, text ?? url.absoluteString, headers: all, body: body)
         do throws(TextFile.Fault) { (authority, identity) = try tls.read() } catch { throw RegionUnavailable(error) }
     }
+}
+
+extension HTTPClientTLS {
+    /// Why a client that has a certificate authority and a token refuses a URL without TLS.
+    package static let plainTokenFault =
+        "a certificate authority is set, but http:// would send the token unencrypted. Use https://, or remove the authority"
 }
 
 /// Parses and checks HTTP headers in the form `Name: value`.

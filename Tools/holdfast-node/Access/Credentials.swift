@@ -107,6 +107,8 @@ final class Credentials: Sendable {
     var tokens: Tokens? { content.withLock { $0.tokens } }
     /// The dates of the certificates in use, which are not those in the files if a reload has failed.
     var dates: [CertificateDates] { content.withLock { $0.dates } }
+    /// Whether the other nodes' certificates are signed by an authority that the user has named.
+    var hasAuthority: Bool { paths.all[.authority] != nil }
     /// Whether clients need a certificate.
     var needsCertificates: Bool { paths.all[.clients] != nil }
 
@@ -188,7 +190,8 @@ final class Credentials: Sendable {
             let (tokens, fault) = Tokens.parse(try TextFile(reading: path, of: tokensSetting), replacing: old)
             return (tokens, fault.map { "The \(tokensSetting.file(at: path)) is invalid: \($0)." })
         } catch {
-            return (nil, "\(error).")
+            let form = "It needs a line 'operate TOKEN', with a token such as 'openssl rand -hex 32' prints."
+            return (nil, "\(error)." + (FileSystem.exists(path) ? "" : " \(form)"))
         }
     }
 }

@@ -1,5 +1,6 @@
 #if Server
 import Foundation
+import HTTPTransport
 import HoldfastPlatform
 import HoldfastServerAPI
 import NIOCore
@@ -26,6 +27,11 @@ struct ReplicaClient: Sendable {
     let tls: @Sendable () throws -> NIOSSLContext
     /// Returns the current token; nil to send none.
     let token: @Sendable () -> String?
+    /// Whether the user has named an authority, and so expects that the token is never sent without TLS.
+    var hasAuthority = false
+
+    /// Whether a request must use TLS.
+    var needsTLS: Bool { hasAuthority && token() != nil }
 
     /// Returns the status code and the complete body of the response.
     func read(_ url: URL, atMost milliseconds: Int64) async throws(Failure) -> (status: Int, body: [UInt8]) {
@@ -50,6 +56,9 @@ struct ReplicaClient: Sendable {
     func get(_ url: URL, lookupMilliseconds: Int64 = 10_000, _ onChunk: (ByteBuffer) throws -> Void)
         async throws(Failure) -> Int
     {
+        guard !needsTLS || url.scheme?.lowercased() == "https" else {
+            throw Failure(description: HTTPClientTLS.plainTokenFault)
+        }
         do {
             // `onChunk` may block while it writes the body to a file, so run on the global executor instead of the
             // caller's event loop.
@@ -182,6 +191,7 @@ extension ReplicaClient {
     /// Creates a client for the API of other nodes; `token` is sent if the credentials have none.
     init(credentials: Credentials, token: String? = nil, on loop: any EventLoop) {
         self.init(loop: loop, tls: { try credentials.clientContext() }, token: { credentials.tokens?.own ?? token })
+        hasAuthority = credentials.hasAuthority
     }
 }
 
