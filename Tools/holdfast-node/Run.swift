@@ -22,9 +22,9 @@ struct Run: AsyncParsableCommand {
             queues. Each queue is delivered to the URL that --region or --config gives for its region. On SIGTERM, the \
             node finishes the requests and sends that it has begun, and exits.
 
-            If other machines can reach the HTTP API, protect it with a certificate and tokens. Otherwise, anyone who \
-            can connect has full access. Certificate, token and configuration files are reloaded when they change, \
-            without a restart. SIGHUP also reloads the configuration file.
+            Without tokens or client certificates, the HTTP API listens only on loopback, and serves only the node's \
+            user and root. For other machines, give it a certificate and tokens. Certificate, token and configuration \
+            files are reloaded when they change, without a restart. SIGHUP also reloads the configuration file.
 
             Examples:
               holdfast-node ./data --region eu=http://127.0.0.1:9001/writes

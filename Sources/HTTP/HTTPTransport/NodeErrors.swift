@@ -86,6 +86,7 @@ struct NodeErrors: Sendable {
         switch code {
         case "unauthorized", "forbidden":
             return HoldfastError(code: .notPermitted, message: "\(rejected) Set HOLDFAST_TOKEN to one of its tokens.")
+        case "otherUser": return HoldfastError(code: .notPermitted, message: rejected)
         case "foreignHost", "foreignOrigin":
             return HoldfastError(code: .notPermitted, message: "\(rejected) A proxy may have set that header.")
         // Some gateways use the same JSON form for their own errors.

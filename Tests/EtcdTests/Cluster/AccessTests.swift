@@ -137,7 +137,8 @@ struct AccessTests {
         // No machine has the address 192.0.2.1. The invalid region ends the program before it listens anywhere.
         for (host, isExposed) in [("192.0.2.1", true), ("127.0.0.1", false)] {
             let outcome = try Tool.run(
-                ["./r1", "--name", "r1", "--etcd", "127.0.0.1:1", "--listen", "\(host):7001", "--region", "eu"],
+                ["./r1", "--name", "r1", "--etcd", "127.0.0.1:1", "--listen", "\(host):7001", "--region", "eu"]
+                    + ["--allow-anonymous"],
                 program: Tool.path("holdfast-node")
             )
             #expect(outcome.status == 64)

@@ -2,6 +2,7 @@
 import ArgumentParser
 import Foundation
 import HTTPTransport
+import HoldfastPlatform
 import HoldfastTextFormats
 import HoldfastToolOptions
 import NIOCore
@@ -13,6 +14,13 @@ struct ClientOptions: ParsableArguments {
         help: "Require client certificates that are signed by the certificate authority in this PEM file."
     )
     var authority: String?
+    @Flag(
+        help: """
+            Without tokens or client certificates, let everybody who can connect read and change everything. \
+            Otherwise such a node listens only on loopback, and serves only its own user and root.
+            """
+    )
+    var allowAnonymous = false
     @Option(name: .customLong("http-connections"), help: "The maximum number of open connections to the HTTP API.")
     var connections = APILimits().connections
     @Option(
@@ -78,6 +86,8 @@ struct APIEndpoint: Sendable {
     let limits: APILimits
     /// A warning if the API listens beyond loopback without both TLS and authentication; nil otherwise.
     let exposure: String?
+    /// Identifies the clients if only this process's user and root may use the API; nil otherwise.
+    let peerUsers: PeerUsers?
 
     /// Parses the listen address, and loads the certificates and tokens.
     ///
@@ -97,6 +107,24 @@ struct APIEndpoint: Sendable {
         limits = clients.limits
         let isGuarded = credentials.tokens != nil || credentials.needsCertificates
         exposure = address.isLoopback ? nil : Self.exposure(isEncrypted, isGuarded)
+        peerUsers = isGuarded || clients.allowAnonymous ? nil : try Self.peerUsers(for: address)
+    }
+
+    private static func peerUsers(for address: ListenAddress) throws -> PeerUsers {
+        let remedy = """
+            Add --http-tokens FILE, and create that file with: (umask 077; echo "operate $(openssl rand -hex 32)" >FILE). \
+            Replicas need the same file. If only trusted clients can connect, add --allow-anonymous instead.
+            """
+        guard address.isLoopback else {
+            throw ValidationError(
+                "\(address) is not a loopback address, so other machines could read and remove all writes. \(remedy)"
+            )
+        }
+        do throws(SystemError) { return try PeerUsers() } catch {
+            throw ValidationError(
+                "This system does not tell which user a client is (sock_diag: \(errorText(error.number))). \(remedy)"
+            )
+        }
     }
 
     static func exposure(_ isEncrypted: Bool, _ isGuarded: Bool) -> String? {

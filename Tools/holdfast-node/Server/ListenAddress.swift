@@ -1,6 +1,7 @@
 #if Server
 import ArgumentParser
 import HTTPTransport
+import HoldfastPlatform
 import HoldfastTextFormats
 import NIOCore
 
@@ -36,6 +37,8 @@ struct ListenAddress: Sendable, CustomStringConvertible {
 }
 
 extension SocketAddress {
+    var end: PeerUsers.End? { ipAddress.map { ($0, port ?? 0) } }
+
     var isLoopback: Bool {
         guard let address = ipAddress else { return false }
         return address == "::1" || address.hasPrefix("127.") || address.hasPrefix("::ffff:127.")
