@@ -7,8 +7,14 @@ import HoldfastTextFormats
 
 /// The options that say how batches reach the region: `--exec` or `--post`.
 struct ReplayTransport: ParsableArguments {
-    @Option(help: ArgumentHelp("The URL to which each batch is sent by HTTP POST.", valueName: "url"))
-    var post: String?
+    @Option(
+        name: .customLong("post"),
+        help: ArgumentHelp(
+            "The URL to which each batch is sent by HTTP POST (default: HOLDFAST_POST, which other users cannot see).",
+            valueName: "url"
+        )
+    )
+    var postOption: String?
     @Option(
         help: ArgumentHelp(
             "A file with more headers for --post, such as a token, one 'Name: value' per line. Lines that begin "
@@ -52,6 +58,8 @@ struct ReplayTransport: ParsableArguments {
     var unreachableExit: Set<Int32>?
     @Option(help: "How values are sent.")
     var values = ByteForm.base64
+
+    var post: String? { postOption ?? (exec == nil ? System.variable("HOLDFAST_POST") : nil) }
 
     func validate() throws {
         try values.check("replay")
