@@ -66,6 +66,8 @@ class Deployment:
         self.is_replicated, self.nodes = is_replicated, []
         for name in ["r1", "r2", "r3"] if is_replicated else ["local"]:
             options = [f"--region={region}={self.receivers[region].url}" for region in REGIONS]
+            # No load balancer has to notice a shutdown, and the delay would let every request finish before it.
+            options.append("--shutdown-delay=0")
             if is_replicated:
                 options += ["--name", name, "--maintenance=500", "--retain-entries=16", *self.log_options(store)]
             with self._starting():
