@@ -20,7 +20,7 @@ extension FailoverMachine {
 
     /// Makes the region with the newest data the primary, whatever role and state the backup had for it.
     ///
-    /// There is no lease to wait for, because none has been granted in this epoch.
+    /// It waits for no lease, because none has been granted in this epoch.
     mutating func forcePrimary(_ region: RegionID, _ pending: [RegionID: QueueSummary], _ now: Timestamp)
         throws(FailoverError) -> [FailoverEvent]
     {

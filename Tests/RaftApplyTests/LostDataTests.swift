@@ -38,6 +38,22 @@ import Testing
         await deployment.close()
     }
 
+    @Test("a named primary waits for the lease that an outdated store has granted", arguments: Kind.allCases)
+    func outdatedLease(kind: Kind) async throws {
+        let deployment = try await EitherController(kind)
+        func ask(_ region: RegionID, seen: UInt64) async throws -> Int64 {
+            try await deployment.controller.lease(LeaseRequest(region: region, process: 1, epochSeen: seen))
+                .validMilliseconds
+        }
+        let outdated = try await ask("us", seen: 1)
+        #expect(try await ask("eu", seen: 2) == 0)
+        try await deployment.controller.clearResync("eu")
+        #expect(try await ask("eu", seen: 3) == 0)
+        deployment.time.elapsed.withLock { $0 += outdated }
+        #expect(try await ask("eu", seen: 4) > 0)
+        await deployment.close()
+    }
+
     @Test("a keeper rejects a lease below its highest epoch, even if the transport drops that") func keeper()
         async throws
     {

@@ -187,6 +187,7 @@ public protocol DeploymentController: Sendable {
     ///   - region: The region.
     ///   - force: Whether to clear the flag although entries are queued that can be older than the missing writes. Pass
     ///     true if the copy is queued behind them.
+    /// - Returns: The events of the change.
     /// - Throws: ``HoldfastError``, with `unknownRegion`, or with `replayPending` while such entries are queued.
     @discardableResult
     func clearResync(_ region: RegionID, force: Bool) async throws(HoldfastError) -> [FailoverEvent]

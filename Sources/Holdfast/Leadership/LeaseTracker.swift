@@ -21,6 +21,7 @@ package final class LeaseTracker: Sendable {
         var backlogWait: BacklogWait?
         /// When the last lease ends that this process has granted.
         var grantedUntil = Int64.min
+        var grantedTo: Lead?
         /// The last epoch in which this process has seen that the primary's backlog has arrived.
         var caughtUpEpoch: UInt64?
     }
@@ -67,7 +68,18 @@ package final class LeaseTracker: Sendable {
         guard lease.validMilliseconds > 0 else { return }
         state.withLock { state in
             state.grantedUntil = time.elapsedMilliseconds + lease.validMilliseconds
+            state.grantedTo = lease.lead
             if lease.backlog == nil { state.caughtUpEpoch = lease.lead.epoch }
+        }
+    }
+
+    /// Whether another region can still hold a lease that this process granted before the store passed a lost epoch.
+    ///
+    /// Naming the primary waits for no lease, unlike a change of primary, which raises the epoch by only one.
+    func hasOutdatedGrant(_ machine: FailoverMachine) -> Bool {
+        state.withLock { state in
+            guard let last = state.grantedTo, last.region != machine.actingPrimary else { return false }
+            return machine.epoch > last.epoch + 1 && time.elapsedMilliseconds < state.grantedUntil
         }
     }
 
