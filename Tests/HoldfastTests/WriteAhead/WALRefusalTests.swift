@@ -35,14 +35,15 @@ import Testing
     @Test("the request IDs of an earlier release stay valid", arguments: [TestEngine.sqlite, .postgres])
     func oldTable(engine: TestEngine) async throws {
         let (directory, server) = (try TemporaryDirectory(), engine.isSQLite ? nil : try PostgresServer())
-        try await WALDeployment.run(databases: { name in
+        func create(_ name: String) throws -> String {
             let place = try server?.database(name) ?? directory.appending(name)
             let connection = try DatabaseConnection(place)
             for statement in [RequestTable.schema, "INSERT INTO holdfast_requests VALUES ('YQ==', 0)"] {
                 try connection.run(statement)
             }
             return place
-        }) { d in
+        }
+        try await WALDeployment.run(databases: create) { d in
             #expect(await [execute(d.us, "a", key: "ann"), execute(d.us, "first", key: "bob")] == [200, 400])
             try await d.expectEqual("first=1")
         }
@@ -79,20 +80,42 @@ import Testing
         }
     }
 
+    @Test("rows that a policy hides from the service count too") func hiddenRows() async throws {
+        let server = try PostgresServer()
+        func create(_ name: String) throws -> String {
+            let place = try server.database(name)
+            let connection = try DatabaseConnection(place)
+            let statements = [
+                "CREATE ROLE service_\(name)", "GRANT ALL ON SCHEMA public TO service_\(name)",
+                "CREATE TABLE users (id INT)", "ALTER TABLE users ENABLE ROW LEVEL SECURITY",
+                "GRANT ALL ON users TO service_\(name)",
+            ]
+            for statement in statements { try connection.run(statement) }
+            if name != "eu" { try connection.run("INSERT INTO users VALUES (1)") }
+            return place + " options=-crole=service_\(name)"
+        }
+        try await WALDeployment.start(databases: create) { d in
+            try await d.us.write("first")
+            #expect(try await d.marked == ["eu"])
+        }
+        withExtendedLifetime(server) {}
+    }
+
     @Test(
         "a region that lacks the rows from before the replication is marked",
         arguments: [TestEngine.sqlite, .postgres]
     )
     func existingRows(engine: TestEngine) async throws {
         let (directory, server) = (try TemporaryDirectory(), engine.isSQLite ? nil : try PostgresServer())
-        try await WALDeployment.start(databases: { name in
+        func create(_ name: String) throws -> String {
             let place = try server?.database(name) ?? directory.appending(name)
             let connection = try DatabaseConnection(place)
             for table in ["migrations", "users"] { try connection.run("CREATE TABLE \(table) (id INT)") }
             try connection.run("INSERT INTO migrations VALUES (1)")
             if name != "eu" { try connection.run("INSERT INTO users VALUES (1), (2)") }
             return place
-        }) { d in
+        }
+        try await WALDeployment.start(databases: create) { d in
             try await d.us.write("first")
             try await d.ap.expectSoon { try d.ap.items == ["first=1"] }
             #expect(try await d.marked == ["eu"])

@@ -45,7 +45,9 @@ import Testing
             for table in ["holdfast_results", "holdfast_requests"] {
                 try region.sql.run("UPDATE \(table) SET seen_ms = 1 WHERE id_base64 = 'YQ=='")
             }
-            try region.sql.run("\(WALRegion.numbers(2500)) INSERT INTO holdfast_requests SELECT 'old' || i, 1 FROM s")
+            try region.sql.run(
+                "\(WALRegion.numbers(2500)) INSERT INTO holdfast_requests SELECT 'old' || i, 1, 0 FROM s"
+            )
         }
         for region in d.regions {
             try await region.expectSoon { try region.requests == kept }

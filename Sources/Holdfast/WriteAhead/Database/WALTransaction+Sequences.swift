@@ -20,8 +20,9 @@ extension WALTransaction {
         var refusal: HoldfastError { HoldfastError(code: .invalidConfiguration, message: description) }
     }
 
-    /// `nextval` holds this lock until the transaction ends. Statements that create or alter a sequence also take it, but
-    /// they take a stronger one too.
+    /// Finds the locks that `nextval` holds until the transaction ends.
+    ///
+    /// Statements that create or alter a sequence also take that lock, but they take a stronger one too.
     private static let drawnSequencesQuery = """
         SELECT \(SQLDialect.postgres.joined("owner", "coalesce(owner || '.' || attname, owner)")) FROM (
             SELECT CASE t.relnamespace WHEN own.relnamespace THEN '' ELSE nspname || '.' END || t.relname AS owner, attname
