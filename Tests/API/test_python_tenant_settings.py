@@ -66,6 +66,14 @@ class LocalSettingChecks(SettingChecks):
             self.send(app, f"{LOCAL}; {INSERT}", INSERT)
             self.assertEqual(self.take_tenants(), ["acme", ""])
 
+    def test_a_setting_is_found_behind_a_function_that_reads_any_setting(self) -> None:
+        bodies = "AS $$SELECT current_setting(name, true)$$", "RETURN current_setting(name, true)"
+        for number, body in enumerate(bodies):
+            self.observer.execute(f"CREATE FUNCTION setting_{number}(name text) RETURNS text LANGUAGE sql {body}")
+            self.observer.execute(f"ALTER TABLE users ALTER role SET DEFAULT setting_{number}('app.t{number}')")
+            self.send(self.receiver(self.connect), f"SET LOCAL app.t{number} = 'acme'; {INSERT}", INSERT)
+            self.assertEqual(self.take_tenants(), ["acme", ""], body)
+
     def test_a_batch_fails_once_if_an_entry_may_have_inherited_a_setting_that_was_not_known(self) -> None:
         app, entries = self.receiver(self.connect), [DEFAULT, f"{LOCAL}; {INSERT}", INSERT]
         self.send(app, *entries, status=503)

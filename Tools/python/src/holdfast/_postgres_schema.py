@@ -1,6 +1,7 @@
 """Finds the settings that a PostgreSQL schema reads, such as the `app.tenant` of a policy for row security.
 
-PostgreSQL cannot list custom settings, so this looks for calls of `current_setting` with a constant name.
+PostgreSQL cannot list custom settings, so this looks for calls of `current_setting` with a constant name. A function
+that calls it with any other argument counts as another name for it.
 """
 
 import logging
@@ -14,9 +15,10 @@ from ._postgres_settings import STANDARD_SETTINGS, columns_of
 logger = logging.getLogger("holdfast")
 
 # Matches the bytes of the first argument in a stored expression. pg_get_expr would wait for the lock of its table.
-CALL_IN_TREE = r":funcid (?:2077|3294) [^[]*\[ (?:-?\d+ ){4}((?:[1-9]\d* )*[1-9]\d*) \]"
+CALL_IN_TREE = r":funcid (?:{}) [^[]*\[ (?:-?\d+ ){{4}}((?:[1-9]\d* )*[1-9]\d*) \]"
 # In a string for EXECUTE, the quotes are doubled.
-CALL_IN_SOURCE = r"current_setting\s*\(\s*e?'+([a-z0-9_.]+)'"
+CALL_IN_SOURCE = r"(?:{})\s*\(\s*e?'+([a-z0-9_.]+)'"
+CURRENT_SETTING = [(2077, "current_setting"), (3294, "current_setting")]
 NAME = re.compile(r"[a-z_]\w*(\.[a-z_]\w*)*", re.ASCII)
 # A tenant's role could not reset the settings that need a privilege. Those of a transaction cannot be reset at all.
 FIXED_SETTINGS = """
@@ -29,6 +31,12 @@ IS_USER_OBJECT = "oid >= 16384"
 USER_FUNCTIONS = f"""
     FROM pg_proc WHERE {IS_USER_OBJECT}
     AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (pg_proc.tableoid, pg_proc.oid, 'e'))
+"""
+WRAPPERS = rf"""
+    SELECT oid::bigint, proname::text {USER_FUNCTIONS} AND pronargs > 0 AND proname ~ '^\w+$' AND (
+        prosrc ~* $$current_setting\s*\(\s*(?!e?')\S$$
+        OR prosrc = '' AND to_jsonb(pg_proc) ->> 'prosqlbody' ~ ':funcid (2077|3294) [^{{]*{{PARAM'
+    )
 """
 # Replacing an object gives its row another xmin. Objects that are never replaced get by with a cheaper index lookup.
 ANY_CHANGE = f"SELECT sum(xmin::text::bigint) FROM {{}} WHERE {IS_USER_OBJECT}"
@@ -98,12 +106,15 @@ class SchemaSettings:
 
     def _search(self, query: Query) -> set[str]:
         names: set[str] = set()
+        readers = CURRENT_SETTING + (query(WRAPPERS) if "pg_proc" in self._catalogs else [])
+        in_tree = CALL_IN_TREE.format("|".join(str(oid) for oid, _ in readers))
+        in_source = CALL_IN_SOURCE.format("|".join(name for _, name in readers))
         for catalog in self._catalogs:
             trees = f"({CATALOGS[catalog].trees}) AS stored (tree)"
-            for (codes,) in query(f"SELECT DISTINCT (regexp_matches(tree, $${CALL_IN_TREE}$$, 'g'))[1] FROM {trees}"):
+            for (codes,) in query(f"SELECT DISTINCT (regexp_matches(tree, $${in_tree}$$, 'g'))[1] FROM {trees}"):
                 names.add("".join(chr(int(code)) for code in codes.split()))
         if "pg_proc" in self._catalogs:
-            rows = query(f"SELECT DISTINCT (regexp_matches(prosrc, $${CALL_IN_SOURCE}$$, 'gi'))[1] {USER_FUNCTIONS}")
+            rows = query(f"SELECT DISTINCT (regexp_matches(prosrc, $${in_source}$$, 'gi'))[1] {USER_FUNCTIONS}")
             names.update(name for (name,) in rows)
         return {name.lower() for name in names if NAME.fullmatch(name.lower())}
 

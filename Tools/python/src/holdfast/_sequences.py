@@ -48,7 +48,7 @@ class Sequences:
             self._names = {
                 oid: name
                 for oid, name in query(NAMES)
-                if not (name in self._excluded or DJANGO_COLUMNS.fullmatch(name))
+                if not ({name, name.replace('"', "")} & {*self._excluded} or DJANGO_COLUMNS.fullmatch(name))
             }
             self._version = version
         if self._names and (drawn := sorted({self._names[oid] for (oid,) in query(DRAWN) if oid in self._names})):
