@@ -126,6 +126,9 @@ struct Run: AsyncParsableCommand {
                 metadata: ["holdfast.http": "\(listen)", "holdfast.exposure": "\(exposure)"]
             )
         }
+        if let path = credentials.tokens {
+            logger.notice("Clients need a token", metadata: ["holdfast.path": "\(path)"])
+        }
         let file = try ConfigurationFile(config, beside: try regions.settings(declaring: deployment))
         endpoint.credentials.logProblem(logger)
         return NodeProcess(

@@ -8,7 +8,7 @@ extension CurlRequest {
     ///
     /// `text`: The URL as it is sent, if that differs from `url`.
     ///
-    /// - Throws: `ReplayMisdirected` for an invalid URL or header, and `RegionUnavailable` for an invalid TLS file.
+    /// - Throws: `ReplayMisdirected` for an invalid URL or header, and `RegionUnavailable` for invalid TLS settings.
     init(
         _ method: String,
         _ url: URL,
@@ -27,7 +27,7 @@ extension CurlRequest {
             all[all.name(name)] = value
         }
         if tls.authorityPath != nil, url.scheme?.lowercased() != "https", all[all.name("Authorization")] != nil {
-            throw ReplayMisdirected(own: "\(url.shown) cannot be used: \(HTTPClientTLS.plainTokenFault).")
+            throw RegionUnavailable(TextFile.Fault("\(url.shown) cannot be used: \(HTTPClientTLS.plainTokenFault)"))
         }
         // libcurl sets Content-Length itself.
         all[all.name("Content-Length")] = nil

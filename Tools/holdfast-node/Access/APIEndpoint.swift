@@ -104,6 +104,12 @@ struct APIEndpoint: Sendable {
         } catch {
             throw ValidationError("\(error)")
         }
+        guard !isReplica || !credentials.hasAuthority || credentials.tokens == nil || base.hasPrefix("https:") else {
+            throw ValidationError(
+                "With --http-authority, the other replicas send no token to \(base). Add --http-certificate and "
+                    + "--http-key, or omit --http-authority."
+            )
+        }
         limits = clients.limits
         let isGuarded = credentials.tokens != nil || credentials.needsCertificates
         exposure = address.isLoopback ? nil : Self.exposure(isEncrypted, isGuarded)
@@ -112,8 +118,10 @@ struct APIEndpoint: Sendable {
 
     private static func peerUsers(for address: ListenAddress) throws -> PeerUsers {
         let remedy = """
-            Add --http-tokens FILE, and create that file with: (umask 077; echo "operate $(openssl rand -hex 32)" >FILE). \
-            Replicas need the same file. If only trusted clients can connect, add --allow-anonymous instead.
+            Add --http-tokens FILE, and create that file with: \
+            (umask 077; echo "operate $(openssl rand -hex 32)" >FILE). \
+            The node's user must be able to read it, and replicas need the same one. \
+            If only trusted clients can connect, add --allow-anonymous instead.
             """
         guard address.isLoopback else {
             throw ValidationError(

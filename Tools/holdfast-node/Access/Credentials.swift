@@ -190,7 +190,10 @@ final class Credentials: Sendable {
             let (tokens, fault) = Tokens.parse(try TextFile(reading: path, of: tokensSetting), replacing: old)
             return (tokens, fault.map { "The \(tokensSetting.file(at: path)) is invalid: \($0)." })
         } catch {
-            let form = "It needs a line 'operate TOKEN', with a token such as 'openssl rand -hex 32' prints."
+            let form = """
+                It needs a line 'operate TOKEN', with a token such as 'openssl rand -hex 32' prints. In the image, \
+                mount it as /etc/holdfast/tokens.
+                """
             return (nil, "\(error)." + (FileSystem.exists(path) ? "" : " \(form)"))
         }
     }

@@ -117,7 +117,7 @@ private func postAddress(_ text: String) throws -> HTTPAddress {
     }
     guard address.url.user() == nil, address.url.password() == nil else {
         throw ValidationError(
-            "--post has a user or a password, which every process on this machine can read. Put a header such as "
+            "--post has a user or a password, which other processes could read. Put a header such as "
                 + "'Authorization: Bearer TOKEN' into a file, and name it with --headers."
         )
     }
