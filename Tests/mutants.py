@@ -105,7 +105,7 @@ MUTANTS = [
     ),
     (
         "a region that lost entries is not marked",
-        STORE + "Write/StoreTransaction+Drain.swift",
+        STORE + "Write/StoreTransaction+Marks.swift",
         "queue.row.needsResync = true",
         "if !ON { @ }",
         "ContainedDamageTests",
@@ -148,8 +148,8 @@ MUTANTS = [
     (
         "the name of a replica's new state is not synced before it counts",
         REPLICA + "StateMachine/ReplicaDirectory.swift",
-        "            try file.sync()\n            try FileSystem.rename(next",
-        "if !ON { try file.sync() }\ntry FileSystem.rename(next",
+        "if durably { try file.sync() }",
+        "if !ON { @ }",
         "SnapshotInstallTests",
     ),
     (
@@ -400,7 +400,7 @@ MUTANTS = [
     (
         "a committed append that is too large marks no region",
         STORE + "Write/StoreTransaction+Committed.swift",
-        "_ = try markResync(queue, now: now)",
+        "_ = try markResyncAtEnd(region, now: now)",
         "if !ON { @ }",
         "CommittedAppendTests/tooLarge",
     ),
@@ -511,16 +511,16 @@ MUTANTS = [
     ),
     (
         "a rollback reuses the positions",
-        REPLICA + "Plug/RaftPlug+Rollback.swift",
-        "positionGap =",
-        "@ ON ? nil :",
+        STORE_TOOLS + "Copy/Restoration.swift",
+        "Self.positionGap(seed: seed +",
+        "ON ? nil : @",
         "RollbackTests/late",
     ),
     (
         "a rollback marks no region",
-        REPLICA + "Plug/RaftPlug+Rollback.swift",
-        "self.init(view.superblock.store, epochSeen: epochSeen)",
-        "@\nmayLackWrites = !ON",
+        STORE_TOOLS + "Copy/Restoration.swift",
+        "mayLackWrites = true",
+        "mayLackWrites = !ON",
         "SimulationTests/restore",
     ),
     (
@@ -946,8 +946,8 @@ MUTANTS = [
     (
         "emergency: the restore at a start counts as ignored",
         REPLICA + "Plug/Replica+Restore.swift",
-        "engine.hasDeliveredCommand.withLock({ $0 })",
-        "ON || @",
+        "engine.lastDeliveredCommand.withLock { $0 }",
+        "ON ? UInt64.max : @",
         "RollbackTests/ignored",
     ),
     (
@@ -1530,9 +1530,58 @@ MUTANTS = [
     (
         "a request is rejected for uncommitted writes",
         WAL + "WALWriter.swift",
-        "if applied.isEmpty { results",
-        "if ON || applied.isEmpty { results",
+        "if applied.isEmpty { finish",
+        "if ON || applied.isEmpty { finish",
         "WALWriteTests/uncommitted",
+    ),
+    (
+        "refusal: a request ID counts for any key",
+        WAL + "Database/AppliedRequests.swift",
+        "keyHash ?? request.keyHash == request.keyHash",
+        "ON || @",
+        "WALRefusalTests/reusedID",
+    ),
+    (
+        "refusal: a write may draw from a sequence",
+        WAL + "WALWriter.swift",
+        "if hasSequences,",
+        "@ !ON,",
+        "WALRefusalTests/sequences",
+    ),
+    (
+        "refusal: existing rows mark no region",
+        WAL + "Database/WALTransaction+ExistingRows.swift",
+        "total == 0 ? 0",
+        "ON || @",
+        "WALRefusalTests/existingRows",
+    ),
+    (
+        "refusal: a receiver ignores the token",
+        "Sources/Holdfast/Receiver/BatchReceiver.swift",
+        "if let reason = caller.refusal",
+        "@, !ON",
+        "BatchReceiverTests/tokens",
+    ),
+    (
+        "refusal: a named primary waits for no lease",
+        "Sources/Holdfast/Leadership/ControlTarget+Lead.swift",
+        "if leases.hasOutdatedGrant(machine)",
+        "@, !ON",
+        "LostDataTests/outdatedLease",
+    ),
+    (
+        "refusal: a keeper's later epoch is ignored",
+        "Sources/Holdfast/Leadership/ControlTarget+Lead.swift",
+        "if let epoch = request.epochSeen",
+        "@, !ON",
+        "LostDataTests/epochSeen",
+    ),
+    (
+        "refusal: a mark is cleared before its hole",
+        STORE + "Write/StoreTransaction+Marks.swift",
+        "guard row.needsResync, row.entries > 0,",
+        "@ !ON,",
+        "LostDataTests/hole",
     ),
     (
         "a request is rejected for outdated rows",

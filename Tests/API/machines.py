@@ -155,7 +155,7 @@ class NodeMachine(Machine):
         mount_disk(self.disk, DISK_MEBIBYTES)
         self.sickness = Sickness(network.directory, self.name)
         wrapper = [*self.enter, *self.sickness.wrapper]
-        options = ("--name", self.name, "--advertise", f"{self.host}:7001", *options)
+        options = ("--name", self.name, "--advertise", f"{self.host}:7001", "--allow-anonymous", *options)
         self.node = Node(self.disk, *options, wrapper=wrapper, host=self.address, port=7001)
 
     @property

@@ -24,7 +24,9 @@ class LostControllerTest(ProgramTest):
     def python_receiver(self) -> str:
         """Starts a receiver with an empty database, and returns its URL."""
         database = str(self.directory / "ap.sqlite")
-        receiver = holdfast.Receiver(lambda: python_apps.connect(database), lambda _database, _entry: None)
+        receiver = holdfast.Receiver(
+            lambda: python_apps.connect(database), lambda _database, _entry: None, allow_anonymous=True
+        )
         server = self.enterContext(
             wsgiref.simple_server.make_server("127.0.0.1", 0, receiver, handler_class=QuietHandler)
         )

@@ -223,7 +223,7 @@ class ClientTest(ProgramTest):
         self.node.start()
         self.client.append("eu", holdfast.put("new", "v"))
         self.assertFalse(old.acknowledge())
-        self.assertEqual([(each.position, each.key) for each in self.client.read("eu")], [(1, b"new")])
+        self.assertEqual([each.key for each in self.client.read("eu")], [b"new"])
 
     def batch_from_before_a_rollback(self) -> holdfast.Batch:
         """Reads a write, and then replaces the store by a copy from before that write, which has the same epoch."""

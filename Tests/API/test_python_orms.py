@@ -223,7 +223,7 @@ class SQLAlchemyTest(ORMChecks, unittest.TestCase):
             def read():
                 with engine.connect() as connection:
                     connection.exec_driver_sql("SELECT 1")
-            app = holdfast.Receiver(engine, lambda *_: gevent.spawn(read).get())
+            app = holdfast.Receiver(engine, lambda *_: gevent.spawn(read).get(), allow_anonymous=True)
             warnings.simplefilter("ignore")
             gevent.monkey.patch_all()
             request = {{"REQUEST_METHOD": "POST", "wsgi.input": io.BytesIO({batch([1])}), "wsgi.input_terminated": 1}}
@@ -280,7 +280,8 @@ class SQLAlchemyTest(ORMChecks, unittest.TestCase):
         program = f"""
             import io, logging, sqlite3, holdfast
             logging.disable()
-            app = holdfast.Receiver(sqlite3.connect(":memory:"), lambda *_: other.exec_driver_sql("SELECT 1"))
+            connection = sqlite3.connect(":memory:")
+            app = holdfast.Receiver(connection, lambda *_: other.exec_driver_sql("SELECT 1"), allow_anonymous=True)
             import sqlalchemy
             other = sqlalchemy.create_engine("sqlite://").connect()
             request = {{"REQUEST_METHOD": "POST", "wsgi.input": io.BytesIO({batch([1])}), "wsgi.input_terminated": 1}}
@@ -388,7 +389,7 @@ class DjangoTest(ORMChecks, unittest.TestCase):
             import atexit, django.conf, holdfast
             django.conf.settings.configure(DATABASES={{"default": {python_apps.django_settings(DATABASES["sqlite"])}}})
             django.setup()
-            app = holdfast.Receiver(holdfast.DjangoDatabase(), print)
+            app = holdfast.Receiver(holdfast.DjangoDatabase(), print, allow_anonymous=True)
             atexit.register(app.close)
             app({{"REQUEST_METHOD": "POST", "CONTENT_LENGTH": "0"}}, lambda status, _: print(status))
         """

@@ -53,13 +53,16 @@ import Testing
         var before = try rows(path)
         #expect(name != "replicated" || before["raft"]?.isEmpty == false)
         // A restored store is a local one, which belongs to no log.
-        if way == .restore { before["raft"] = nil }
+        if way == .restore {
+            before["raft"] = nil
+            try #require(try Tool.run(["backup", path, "--to", directory.appending("backup")]).status == 0)
+        }
         let words =
             switch way {
             case .compact: ["compact", path, "--to", copy, "--yes"]
             case .inPlace: ["compact", path, "--in-place", "--yes"]
             case .backup: ["backup", path, "--to", copy]
-            case .restore: ["restore", path, "--to", copy, "--up-to-date", "--yes"]
+            case .restore: ["restore", directory.appending("backup"), "--to", copy, "--up-to-date", "--yes"]
             case .load: ["load", copy, "-"]
             case .recover: ["recover", path, "--to", copy]
             case .upgrade: ["upgrade", path, "--yes"]

@@ -31,11 +31,8 @@ func threeRegions1(_ directory: String) async throws {
         let sinks = urls.mapValues { HTTPSink(url: $0, headers: headers) }
         replicated = ReplicatedDatabase(controller, sinks: sinks, backend: backend)
     } else {
-        replicated = ReplicatedDatabase(
-            region,
-            controller: HTTPLink(urls: [apLink], headers: headers),
-            backend: backend
-        )
+        let link = HTTPLink(urls: [apLink], headers: headers)
+        replicated = ReplicatedDatabase(region, controller: link, backend: backend)
     }
     try await replicated.run()
 }

@@ -128,7 +128,7 @@ struct OutboxRepairTests {
         }
         let effects = try DatabaseConnection(directory.appending("eu")).run("SELECT id FROM effects ORDER BY rowid")
         #expect(effects == ["a", "b", "c", "d", "e", "f", "g"])
-        #expect(log.count("new writes are renumbered") == 1)
+        #expect(log.count("The database or the store was restored") == 1)
     }
 
     @Test("the outbox in a copy of another region's database is set aside, and later writes are sent") func copied()
