@@ -105,6 +105,8 @@ private struct Inotify: Sendable {
     }
 
     mutating func takeEvents(of number: Int) -> [DirectoryEvents.Event]? {
+        // Each small transaction gets here, and nearly always finds nothing.
+        if watchers[number]?.events?.isEmpty == true, holdfast_readable_bytes(file.descriptor) == 0 { return [] }
         let (arrived, isComplete) = readAll()
         if !arrived.isEmpty || !isComplete {
             for index in watchers.values.indices {
@@ -123,10 +125,7 @@ private struct Inotify: Sendable {
     private func readAll() -> (events: [CInt: [DirectoryEvents.Event]], isComplete: Bool) {
         var events: [CInt: [DirectoryEvents.Event]] = [:]
         var isComplete = true
-        // Each small transaction gets here, and asking is much cheaper than allocating the buffer.
-        while holdfast_readable_bytes(file.descriptor) != 0, let bytes = try? file.read(atMost: 64 << 10),
-            !bytes.isEmpty
-        {
+        while let bytes = try? file.read(atMost: 64 << 10), !bytes.isEmpty {
             var offset = 0
             while offset < bytes.count {
                 let event = unsafe bytes.withUnsafeBytes { buffer in
