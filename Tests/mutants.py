@@ -2234,7 +2234,7 @@ def number_of(name: str) -> int:
 
 def module_of(file: str) -> str:
     parts = file.split("/")
-    return "/".join(parts[: 3 if parts[1] in ("Replication", "Storage", "Support") else 2])
+    return "/".join(parts[: 3 if parts[1] in ("HTTP", "Replication", "Storage", "Support") else 2])
 
 
 def needs_servers(file: str, suites: str) -> bool:
@@ -2247,6 +2247,9 @@ def needs_servers(file: str, suites: str) -> bool:
         "PostgresResetTests",
         "RowChecksumTests/unreadable",
         "WALConnectionLossTests/postgres",
+        "WALRefusalTests/existingRows",
+        "WALRefusalTests/reusedID",
+        "WALRefusalTests/sequences",
         "WALWriteTests/uncommitted",
     )
 
