@@ -78,7 +78,7 @@ extension Route {
                 parameters: nil,
                 returns: .other(type: "text/plain")
             ) { api, request in
-                .text(try await api.metrics(namesRows: !request.access.isProbePort))
+                .text(try await api.metrics(namesRows: request.access != .probePort))
             },
             .get(
                 "/openapi.json",
