@@ -1,6 +1,6 @@
 private import HoldfastBytes
 
-/// Identifies the data of an outbox plug, so that its controller notices if that is emptied or rolled back.
+/// Identifies one generation of an outbox plug's state, so that the controller notices a wipe or a rollback.
 public struct OutboxIdentity: Sendable, Hashable {
     /// A hash of the name of the plug's cluster, which tells the shards of a region apart.
     public var cluster: UInt64

@@ -59,7 +59,7 @@ struct Check: ParsableCommand {
         if level != .full { return try StoreCheck.run(store, level: level) }
         if !isInUse {
             let result = Result { () throws(HoldfastError) in try StoreCheck.run(store, level: .full) }
-            // A service that has started meanwhile may have reused the pages that were read.
+            // If a service opened the store during the check, it may have overwritten pages, so the result is invalid.
             guard isInUse else { return try result.get() }
         }
         do throws(HoldfastError) {

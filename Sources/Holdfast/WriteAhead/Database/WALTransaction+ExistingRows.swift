@@ -11,7 +11,7 @@ extension WALTransaction {
     func tagOfExistingRows() async throws -> UInt64 {
         let excluded = connection.backend.excludedFromComparison
         var (total, counts): (UInt64, [UInt8]) = (0, [])
-        // A table whose policies would hide rows then raises an error.
+        // With this setting, a query fails if a row security policy would hide rows, instead of counting too few.
         if dialect == .postgres { try await connection.query("SET LOCAL row_security = off") }
         try await connection.query("SAVEPOINT holdfast_count")
         for table in try await catalog.tables().sorted(by: { $0.name < $1.name })

@@ -1,7 +1,7 @@
 private import HoldfastTextFormats
 internal import ReplayStore
 
-// A sequence of PostgreSQL is not rolled back, so its values differ between regions even without any fault.
+// A PostgreSQL sequence is not rolled back, so its values differ between regions even without any fault.
 
 extension WALTransaction {
     /// The error for a transaction in which a write has drawn from a sequence.

@@ -163,11 +163,12 @@ struct WALTransaction {
     func save(_ applied: [AppliedRequest]) async throws -> Bool {
         let values = [cursor.deployment, cursor.log, cursor.position.index, cursor.position.tag]
             .map { String(Int64(bitPattern: $0)) }.joined(separator: ", ")
+        // This statement also looks for sequences, which saves a round trip. SQLite has none.
+        let hasSequence = dialect == .postgres ? "CAST(EXISTS (SELECT FROM pg_sequence) AS TEXT)" : "'false'"
         let updated = try await connection.query(
             """
             UPDATE holdfast_position SET (deployment, log, log_index, tag) = (\(values))
-            WHERE id = 1 AND \(isOpenCondition)
-            RETURNING \(dialect == .postgres ? "CAST(EXISTS (SELECT FROM pg_sequence) AS TEXT)" : "'false'")
+            WHERE id = 1 AND \(isOpenCondition) RETURNING \(hasSequence)
             """
         )
         guard !updated.isEmpty else { throw Lost() }
