@@ -10,7 +10,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[1]
 
 def products() -> list[str]:
     """The modules of the package's library products."""
-    return re.findall(r'\.library\(name: "\w+", targets: \["(\w+)"\]', (ROOT / "Package.swift").read_text())
+    return re.findall(r'\.library\(name: "\w+", targets: \["(\w+)"', (ROOT / "Package.swift").read_text())
 
 
 def exported_modules() -> list[str]:

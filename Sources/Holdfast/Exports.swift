@@ -1,4 +1,4 @@
-// One import is enough to use Holdfast: its types come from these modules.
-@_exported public import RegionFailover
-@_exported public import ReplayFormat
-@_exported public import ReplayStore
+// One import is enough to use Holdfast. The plug, the node and the tool import only HoldfastCore.
+@_exported public import HoldfastCore
+@_exported public import HoldfastDatabase
+@_exported public import HoldfastReceiver

@@ -2,7 +2,7 @@
 // Unsafe: only the caller can ensure that a pointer is valid for its size.
 
 internal import CHoldfast
-internal import Holdfast
+internal import HoldfastCore
 private import HoldfastTextFormats
 
 extension HoldfastError {

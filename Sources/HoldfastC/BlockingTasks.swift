@@ -1,5 +1,5 @@
 private import Dispatch
-internal import Holdfast
+internal import HoldfastCore
 private import HoldfastPlatform
 
 /// Runs asynchronous work for the host's threads, which block meanwhile.

@@ -4,7 +4,7 @@
 
 public import CHoldfast
 internal import Glibc
-internal import Holdfast
+internal import HoldfastCore
 private import HoldfastPlatform
 internal import RaftApply
 

@@ -2,7 +2,7 @@
 
 private import Dispatch
 private import Glibc
-internal import Holdfast
+internal import HoldfastCore
 private import HoldfastPlatform
 private import RaftApply
 

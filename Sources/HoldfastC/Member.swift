@@ -1,5 +1,5 @@
 private import HTTPTransport
-internal import Holdfast
+internal import HoldfastCore
 private import HoldfastCurl
 private import HoldfastPlatform
 internal import HoldfastServerAPI

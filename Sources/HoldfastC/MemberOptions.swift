@@ -1,5 +1,5 @@
 internal import HTTPTransport
-internal import Holdfast
+internal import HoldfastCore
 private import HoldfastPlatform
 internal import HoldfastServerAPI
 internal import HoldfastTextFormats

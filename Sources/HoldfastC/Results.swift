@@ -3,7 +3,7 @@
 
 internal import CHoldfast
 private import Glibc
-internal import Holdfast
+internal import HoldfastCore
 private import HoldfastTextFormats
 
 /// Runs `body`, and returns a copy of its error; nil if it succeeds.

@@ -1,4 +1,4 @@
-internal import Holdfast
+internal import HoldfastCore
 private import HoldfastPlatform
 
 /// The proposals of all members whose outcome the host has yet to report.

@@ -1,4 +1,5 @@
 import Foundation
+import Holdfast
 import HoldfastStoreTools
 import HoldfastTesting
 import ReplayFormat
@@ -6,7 +7,8 @@ import ReplayStore
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
+@testable import HoldfastDatabase
 
 /// Builds stores that together use every table, and every kind of change in the journal.
 struct VariedStore {

@@ -1,9 +1,10 @@
+import Holdfast
 import HoldfastTesting
 import RaftApply
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 
 @Suite("The automatic failover of both controllers", .throttled) struct AutomaticFailoverTests {
     struct Phase {

@@ -1,10 +1,11 @@
+import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import RaftApply
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 
 /// A standalone or a replicated controller, whose clock and failure detector only the test advances.
 struct EitherController {

@@ -1,10 +1,11 @@
+import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import RaftApply
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 
 @Suite("A controller or an outbox that has lost data", .throttled) struct LostDataTests {
     typealias Kind = EitherController.Kind

@@ -1,4 +1,5 @@
 import Foundation
+import Holdfast
 import HoldfastTesting
 import RegionFailover
 import ReplayFormat
@@ -6,7 +7,7 @@ import ReplayStore
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 @testable import RaftApply
 
 @Suite("The logs and snapshots of earlier releases", .throttled) struct ReplicatedFormatTests {

@@ -1,3 +1,4 @@
+import Holdfast
 import HoldfastPlatform
 import HoldfastStoreTools
 import HoldfastTesting
@@ -5,7 +6,8 @@ import RaftApply
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
+@testable import HoldfastReceiver
 
 @Suite("Who may lead with the default settings", .throttled) struct WhoMayLeadTests {
     typealias Kind = EitherController.Kind

@@ -1,10 +1,11 @@
 import Foundation
+import Holdfast
 import HoldfastTesting
 import HoldfastTextFormats
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 @testable import HoldfastServerAPI
 @testable import RaftApply
 

@@ -2,6 +2,7 @@ import Foundation
 import Glibc
 package import Holdfast
 import HoldfastPlatform
+import HoldfastProcess
 
 /// A connection to SQLite or PostgreSQL, in a process of its own that can be killed.
 package final class DatabaseConnection: Sendable {

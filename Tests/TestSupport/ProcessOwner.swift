@@ -1,6 +1,7 @@
 import Foundation
 private import Glibc
 package import HoldfastPlatform
+package import HoldfastProcess
 
 /// Owns the processes that a test case or a suite starts, and kills them when it ends or times out.
 ///

@@ -1,6 +1,7 @@
 public import Foundation
 private import Glibc
 private import HoldfastPlatform
+private import HoldfastProcess
 
 /// A program in a process of its own, with the interface of `Foundation.Process`.
 ///

@@ -1,7 +1,7 @@
 #if Server
 import ArgumentParser
 import Glibc
-import Holdfast
+import HoldfastCore
 import HoldfastPlatform
 import HoldfastTextFormats
 

@@ -2,7 +2,7 @@
 import ArgumentParser
 import Foundation
 import HTTPTransport
-import Holdfast
+import HoldfastCore
 import HoldfastPlatform
 import HoldfastServerAPI
 import HoldfastTextFormats

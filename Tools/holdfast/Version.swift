@@ -1,5 +1,5 @@
 import ArgumentParser
-import Holdfast
+import HoldfastCore
 import HoldfastLMDB
 import HoldfastToolOptions
 import HoldfastZstd

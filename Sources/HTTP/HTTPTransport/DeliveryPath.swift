@@ -1,4 +1,4 @@
-package import Holdfast
+package import HoldfastCore
 private import HoldfastTextFormats
 
 /// The value of the header `Holdfast-Via`: the queue that sends a request, and those that have forwarded it.

@@ -1,5 +1,5 @@
 public import FoundationEssentials
-public import Holdfast
+public import HoldfastCore
 private import HoldfastCurl
 private import HoldfastTextFormats
 

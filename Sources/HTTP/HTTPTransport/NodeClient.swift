@@ -1,6 +1,6 @@
 private import Dispatch
 internal import FoundationEssentials
-package import Holdfast
+package import HoldfastCore
 private import HoldfastCurl
 private import HoldfastPlatform
 package import HoldfastTextFormats

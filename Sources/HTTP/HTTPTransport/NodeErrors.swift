@@ -1,5 +1,5 @@
 internal import FoundationEssentials
-internal import Holdfast
+internal import HoldfastCore
 internal import HoldfastCurl
 private import HoldfastPlatform
 private import HoldfastTextFormats

@@ -1,4 +1,4 @@
-internal import Holdfast
+internal import HoldfastCore
 public import RegionFailover
 internal import ReplayFormat
 public import ReplayStore

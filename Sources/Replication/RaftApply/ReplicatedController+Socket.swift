@@ -1,4 +1,4 @@
-package import Holdfast
+package import HoldfastCore
 private import Logging
 public import RegionFailover
 internal import ReplayStore

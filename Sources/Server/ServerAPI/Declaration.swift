@@ -1,4 +1,4 @@
-package import Holdfast
+package import HoldfastCore
 package import HoldfastTextFormats
 internal import RaftApply
 

@@ -1,4 +1,4 @@
-private import Holdfast
+private import HoldfastCore
 private import HoldfastPlatform
 
 /// Tells the requests of a connection that the client has closed it, or at least its own side.

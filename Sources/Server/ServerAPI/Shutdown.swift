@@ -1,4 +1,4 @@
-private import Holdfast
+private import HoldfastCore
 private import HoldfastPlatform
 
 /// The graceful shutdown of a node, which its parts observe and can delay.

@@ -1,4 +1,4 @@
-internal import Holdfast
+internal import HoldfastCore
 package import HoldfastTextFormats
 
 /// The tokens that clients of the HTTP API send, each with its role.

@@ -79,7 +79,7 @@ package struct FileIdentity: Sendable, Hashable {
     }
 
     /// Creates a pipe, and returns its two ends.
-    static func pipe(_ name: String) throws(SystemError) -> (read: File, write: File) {
+    package static func pipe(_ name: String) throws(SystemError) -> (read: File, write: File) {
         var ends: [CInt] = [-1, -1]
         guard unsafe pipe2(&ends, O_CLOEXEC) == 0 else { throw SystemError(call: "pipe2", number: errno, path: name) }
         return (File(adopting: ends[0], path: name), File(adopting: ends[1], path: name))
@@ -161,7 +161,7 @@ package struct FileIdentity: Sendable, Hashable {
     /// Nil elements are ignored.
     ///
     /// - Returns: For each file, whether it is readable; all false after the time limit or a signal.
-    static func wait(toRead files: [File?], milliseconds: CInt) -> [Bool] {
+    package static func wait(toRead files: [File?], milliseconds: CInt) -> [Bool] {
         var polls = files.map { pollfd(fd: $0?.descriptor ?? -1, events: Int16(POLLIN), revents: 0) }
         let ready = unsafe poll(&polls, nfds_t(polls.count), milliseconds)
         return polls.map { ready > 0 && $0.revents != 0 }

@@ -1,4 +1,4 @@
-public import Holdfast
+public import HoldfastCore
 private import HoldfastPlatform
 
 /// A clock for tests and scenarios, which stands still until the test moves it.

@@ -1,4 +1,4 @@
-package import Holdfast
+package import HoldfastCore
 
 /// Generates writes from a seed and a sequence number, so that a test can verify them without storing them.
 package struct WriteSource: Sendable, Hashable {

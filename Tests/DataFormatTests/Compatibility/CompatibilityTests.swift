@@ -1,11 +1,14 @@
 import Foundation
+import Holdfast
 import HoldfastTesting
 import RegionFailover
 import ReplayFormat
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
+@testable import HoldfastDatabase
+@testable import HoldfastReceiver
 
 /// Whether to make a new set of fixtures, as CONTRIBUTING describes.
 private let makesFixtures = ProcessInfo.processInfo.environment["HOLDFAST_FIXTURES"] == "make"

@@ -1,4 +1,5 @@
 import Foundation
+import Holdfast
 import HoldfastStoreTools
 import HoldfastTesting
 import RaftApply
@@ -7,7 +8,9 @@ import ReplayFormat
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
+@testable import HoldfastDatabase
+@testable import HoldfastReceiver
 @testable import ReplayStore
 
 /// Makes the stores of a new set of fixtures, with a clock that moves only on request.

@@ -1,7 +1,8 @@
+import Holdfast
 import RaftApply
 import ReplayFormat
 
-@testable import Holdfast
+@testable import HoldfastCore
 
 /// The decoders of write-ahead replication, and of the store's record of outboxes.
 enum WALTargets {

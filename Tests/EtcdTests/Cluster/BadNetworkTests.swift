@@ -2,6 +2,7 @@
 import Foundation
 import Glibc
 import HoldfastPlatform
+import HoldfastProcess
 import HoldfastTesting
 import TestSupport
 import Testing

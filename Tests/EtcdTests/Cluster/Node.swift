@@ -2,6 +2,7 @@
 import Foundation
 import Glibc
 import HoldfastPlatform
+import HoldfastProcess
 import TestSupport
 
 /// One `holdfast-node` process, which can be ended and started again.

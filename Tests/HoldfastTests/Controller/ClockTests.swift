@@ -1,10 +1,11 @@
+import Holdfast
 import HoldfastTesting
 import ReplayFormat
 import ReplayStore
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 
 @Suite("Wrong clocks, and machines that were off", .throttled) struct ClockTests {
     private let region: RegionID = "eu-west-1"

@@ -1,8 +1,9 @@
+import Holdfast
 import HoldfastPlatform
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 
 @Suite("The shared timer", .throttled) struct CoarseTimeTests {
     @Test("a sleep ends at a tick, at most a quarter of a second from its deadline") func rounding() throws {

@@ -1,11 +1,12 @@
 import Foundation
+import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import HoldfastTextFormats
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 
 @Suite("The control socket", .timeout(minutes: 10), .throttled) struct ControlSocketTests {
     private static func append(_ sequence: Int, value: String = "v") -> String {

@@ -1,11 +1,12 @@
 import CoreMetrics
 import Dispatch
+import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 @testable import ReplayStore
 
 /// Makes each commit of the writer thread last until the tasks on `queue` have run, as a sync on a real disk would.

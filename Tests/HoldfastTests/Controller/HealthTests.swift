@@ -1,9 +1,11 @@
+import Holdfast
 import HoldfastTesting
 import ReplayFormat
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
+@testable import HoldfastReceiver
 @testable import ReplayStore
 
 @Suite("Health", .throttled) struct HealthTests {

@@ -1,11 +1,13 @@
 import Foundation
+import Holdfast
 import HoldfastStoreTools
 import HoldfastTesting
 import Logging
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
+@testable import HoldfastReceiver
 @testable import ReplayStore
 
 /// The regions' receivers, which outlive every store, and drop each write whose identity they know.

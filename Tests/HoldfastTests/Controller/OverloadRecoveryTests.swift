@@ -1,10 +1,11 @@
 import Dispatch
+import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 @testable import ReplayStore
 
 @Suite("Waiting appends after an overload", .throttled) struct OverloadRecoveryTests {

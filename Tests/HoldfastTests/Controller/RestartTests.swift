@@ -1,10 +1,11 @@
 import Glibc
+import Holdfast
 import HoldfastTesting
 import ReplayStore
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 
 @Suite("Restarts", .throttled) struct RestartTests {
     private func deployment() async throws -> Deployment { try await Deployment(["us", "eu", "ap"]) }

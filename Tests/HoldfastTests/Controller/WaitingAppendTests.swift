@@ -1,9 +1,10 @@
+import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 @testable import ReplayStore
 
 @Suite("An append that waits for room", .throttled) struct WaitingAppendTests {

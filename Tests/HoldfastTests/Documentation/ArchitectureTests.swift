@@ -54,10 +54,28 @@ import Testing
         }
     }
 
+    @Test("the plug and the programs import only the library's core, and the C library no routes") func uses() throws {
+        let beyondCore: Set = ["Holdfast", "HoldfastReceiver", "HoldfastDatabase"]
+        var imports: [String: Set<String>] = [:]
+        for path in files.keys where path.hasSuffix(".swift") && !path.hasPrefix("Tests/") {
+            let module = path.hasPrefix("Tools/") ? path.split(separator: "/")[1] + "/" : Self.module(path)
+            let text = try String(contentsOf: Tool.source(path), encoding: .utf8)
+            imports[module, default: []].formUnion(text.matches(of: /(?m)^(?:[@\w]+ )*import (\w+)/).map { "\($0.1)" })
+        }
+        func allImports(of module: String) -> Set<String> {
+            imports[module, default: []].reduce([]) { $0.union(allImports(of: Self.unprefixed($1[...]))).union([$1]) }
+        }
+        for module in ["RaftApply", "C", "holdfast/", "holdfast-node/"] {
+            let used = allImports(of: module)
+            #expect(used.contains("HoldfastCore") && used.isDisjoint(with: beyondCore), "\(module) imports \(used)")
+        }
+        #expect(!allImports(of: "C").contains("HoldfastServerAPI"))
+    }
+
     /// The module of a source file: the folder in `Sources`, or the one below it if that folder groups modules.
     private static func module(_ path: String) -> String {
         let folders = path.split(separator: "/")
-        let isGroup = ["HTTP", "Replication", "Server", "Storage", "Support", "Testing"].contains(folders[1])
+        let isGroup = ["HTTP", "Library", "Replication", "Server", "Storage", "Support", "Testing"].contains(folders[1])
         return unprefixed(folders[isGroup ? 2 : 1])
     }
 

@@ -1,10 +1,11 @@
+import Holdfast
 import HoldfastTesting
 import Logging
 import ReplayStore
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 
 @Suite("A configuration in the program and one in the store", .throttled) struct ChangedConfigurationTests {
     private static let before = FailoverConfiguration(local: "us", regions: ["us", "eu"])

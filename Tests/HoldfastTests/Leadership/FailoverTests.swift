@@ -1,9 +1,10 @@
+import Holdfast
 import HoldfastTesting
 import ReplayStore
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 
 @Suite("A failover of a controller", .throttled) struct FailoverTests {
     @Test(

@@ -1,9 +1,10 @@
+import Holdfast
 import HoldfastTesting
 import Logging
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 
 @Suite("A change of the acting primary", .throttled) struct LeadChangeTests {
     private let region: RegionID = "eu-west-1"

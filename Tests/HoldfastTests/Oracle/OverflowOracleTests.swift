@@ -1,3 +1,4 @@
+import Holdfast
 import HoldfastStoreTools
 import HoldfastTesting
 import Metrics
@@ -6,7 +7,7 @@ import ReplayFormat
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 @testable import ReplayStore
 
 /// The expected state of a queue, counted by the test.

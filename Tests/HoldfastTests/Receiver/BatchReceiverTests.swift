@@ -1,3 +1,4 @@
+import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import HoldfastTextFormats
@@ -5,7 +6,8 @@ import HoldfastZstd
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
+@testable import HoldfastReceiver
 
 @Suite("The receiver of batches", .timeout(minutes: 10), .throttled) struct BatchReceiverTests {
     private struct Failed: Error {}

@@ -1,8 +1,9 @@
+import Holdfast
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 
 /// A receiver that serves a limited number of entries per second, in the order of their arrival.
 ///

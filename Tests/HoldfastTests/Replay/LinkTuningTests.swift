@@ -1,7 +1,8 @@
+import Holdfast
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 
 @Suite("The tuning for a long link", .throttled) struct LinkTuningTests {
     @Test("a receiver that fails above the base size loses little time, and gets larger batches once it takes them")

@@ -1,9 +1,11 @@
+import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
+@testable import HoldfastReceiver
 
 @Suite("Several batches in flight", .timeout(minutes: 10), .throttled) struct PipelineTests {
     private struct Refused: Error {}

@@ -1,8 +1,9 @@
+import Holdfast
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 
 @Suite("The pace of a replay behind a rate limiter", .throttled) struct ReceiverLimitTests {
     private typealias Refusal = SimulatedLimiter.Refusal

@@ -1,3 +1,4 @@
+import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import ReplayFormat
@@ -5,7 +6,7 @@ import Synchronization
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 @testable import ReplayStore
 
 private struct Refusal: Error, CustomStringConvertible {

@@ -1,10 +1,11 @@
+import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import Synchronization
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 
 private let region: RegionID = "eu-west-1"
 

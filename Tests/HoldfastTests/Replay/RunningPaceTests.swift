@@ -1,9 +1,10 @@
+import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 
 @Suite("The pace of a running service", .throttled) struct RunningPaceTests {
     @Test("a running service follows a new rate within a second, faster and slower") func newRate() async throws {

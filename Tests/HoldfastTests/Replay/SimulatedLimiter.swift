@@ -1,6 +1,7 @@
+import Holdfast
 import HoldfastTesting
 
-@testable import Holdfast
+@testable import HoldfastCore
 
 /// A rate limiter in front of a fast receiver.
 struct SimulatedLimiter: CustomStringConvertible {

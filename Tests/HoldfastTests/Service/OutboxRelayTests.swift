@@ -1,9 +1,11 @@
+import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
+@testable import HoldfastDatabase
 
 @Suite("The batches of the outbox relay", .timeout(minutes: 10), .throttled, .needsPython) struct OutboxRelayTests {
     @Test("batches grow during a backlog, and shrink again behind a body limit") func growth() async throws {

@@ -1,5 +1,6 @@
 import Foundation
 import Glibc
+import Holdfast
 import HoldfastPages
 import HoldfastPlatform
 import HoldfastStoreTools
@@ -7,7 +8,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 @testable import ReplayStore
 
 @Suite("The compaction of an open store", .throttled) struct CompactionTests {

@@ -1,11 +1,12 @@
 import Foundation
+import Holdfast
 import HoldfastPlatform
 import HoldfastStoreTools
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 @testable import ReplayStore
 
 @Suite("A copy of the directory of a store in use", .throttled) struct CopyTests {

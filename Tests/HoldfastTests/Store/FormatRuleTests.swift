@@ -1,4 +1,5 @@
 import Foundation
+import Holdfast
 import HoldfastBytes
 import HoldfastLMDB
 import HoldfastStoreTools
@@ -9,7 +10,7 @@ import ReplayStore
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 
 private let eu: RegionID = "eu-west-1"
 private let ap: RegionID = "ap-northeast-1"

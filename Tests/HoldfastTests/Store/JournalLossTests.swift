@@ -1,10 +1,11 @@
 import Foundation
+import Holdfast
 import HoldfastStoreTools
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 @testable import ReplayStore
 
 @Suite("A store that loses files of its journal", .throttled) struct JournalLossTests {

@@ -1,10 +1,11 @@
 import Foundation
+import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 @testable import ReplayStore
 
 @Suite("Short reads on the caller's thread", .throttled) struct LoadedBlocksTests {

@@ -1,11 +1,12 @@
 import Foundation
+import Holdfast
 import HoldfastBytes
 import HoldfastTesting
 import ReplayFormat
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 @testable import ReplayStore
 
 @Suite("Long reads, which several threads decode", .throttled) struct LongReadTests {

@@ -1,12 +1,13 @@
 import Foundation
 import Glibc
+import Holdfast
 import HoldfastStoreTools
 import HoldfastTesting
 import ReplayStore
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 
 @Suite("Opening a store", .throttled) struct OpeningTests {
     @Test("a store can be open only once in a process, whatever its path") func twiceInOneProcess() async throws {

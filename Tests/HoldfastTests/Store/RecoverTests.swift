@@ -1,5 +1,6 @@
 import Foundation
 import Glibc
+import Holdfast
 import HoldfastPages
 import HoldfastPlatform
 import HoldfastStoreTools
@@ -9,7 +10,7 @@ import ReplayStore
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 @testable import ReplayStore
 
 /// The sequences that were appended to each region and not drained.

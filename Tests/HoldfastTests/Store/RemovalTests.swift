@@ -1,3 +1,4 @@
+import Holdfast
 import HoldfastPlatform
 import HoldfastStoreTools
 import HoldfastTesting
@@ -6,7 +7,7 @@ import ReplayFormat
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 @testable import ReplayStore
 
 /// One queue, and the fate of everything that has left it.

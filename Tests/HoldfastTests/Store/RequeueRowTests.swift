@@ -1,10 +1,11 @@
+import Holdfast
 import HoldfastTesting
 import RegionFailover
 import ReplayFormat
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 @testable import ReplayStore
 
 @Suite("The record of requeued entries", .throttled) struct RequeueRowTests {

@@ -1,10 +1,11 @@
 import Foundation
+import Holdfast
 import HoldfastStoreTools
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 
 @Suite("A store that is restored or copied", .throttled) struct RestoreTests {
     private let directory: TemporaryDirectory

@@ -1,5 +1,6 @@
 import Foundation
 import Glibc
+import Holdfast
 import HoldfastBytes
 import HoldfastPlatform
 import HoldfastStoreTools
@@ -8,7 +9,7 @@ import ReplayFormat
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 @testable import ReplayStore
 
 @Suite("A store with a journal", .throttled) struct StoreJournalTests {

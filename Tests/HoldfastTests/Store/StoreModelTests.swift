@@ -1,9 +1,10 @@
+import Holdfast
 import HoldfastStoreTools
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 @testable import ReplayStore
 
 @Suite("The store and a plain array", .throttled) struct StoreModelTests {

@@ -1,11 +1,12 @@
 import Dispatch
+import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import ReplayFormat
 import Synchronization
 import TestSupport
 
-@testable import Holdfast
+@testable import HoldfastCore
 @testable import ReplayStore
 
 /// A clock that a test moves forward from one read of a replay service to the next.

@@ -1,8 +1,10 @@
+import Holdfast
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
+@testable import HoldfastDatabase
 
 #if GRDB
 import GRDB

@@ -1,9 +1,10 @@
+import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
 
 @Suite("Schema migrations under traffic", .throttled, .needsPython) struct MigrationTests {
     private static let tables = """

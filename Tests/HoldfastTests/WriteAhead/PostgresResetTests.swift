@@ -1,8 +1,10 @@
+import Holdfast
 import HoldfastPlatform
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
+@testable import HoldfastDatabase
 
 @Suite("The reset of a PostgreSQL session", .throttled, .needsPython, TestEngine.needsPostgres)
 struct PostgresResetTests {

@@ -1,8 +1,10 @@
+import Holdfast
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
+@testable import HoldfastDatabase
 
 @Suite("The checksums of ranges of rows", .throttled, .needsPython) struct RowChecksumTests {
     /// Statements for the two databases, and the findings in the second one.

@@ -7,7 +7,9 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+import Holdfast
+@testable import HoldfastCore
+@testable import HoldfastDatabase
 
 /// The argument `asksSQLite` says whether the backend has `hasDeferredViolations`.
 @Suite("The checks between the writes of one SQLite transaction", .throttled) struct SQLiteBatchTests {

@@ -1,9 +1,11 @@
+import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
+@testable import HoldfastDatabase
 
 @Suite("A primary that confirms no writes is reported", .throttled, .needsPython) struct WALBlockageTests {
     @Test("failures add up until a write is confirmed, or the writer has been idle") func series() {

@@ -1,9 +1,11 @@
+import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
+@testable import HoldfastDatabase
 
 @Suite("A database connection that is lost between any two statements", .throttled, .needsPython)
 struct WALConnectionLossTests {

@@ -1,9 +1,12 @@
+import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
+@testable import HoldfastDatabase
+@testable import HoldfastReceiver
 
 @Suite("Write-ahead replication and the faults of a database", .throttled, .needsPython) struct WALDatabaseTests {
     private typealias Failure = DatabaseConnection.Failure

@@ -1,10 +1,12 @@
 import Foundation
+import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
+@testable import HoldfastDatabase
 
 @Suite("A region that cannot apply writes is not the primary", .throttled, .needsPython) struct WALFitnessTests {
     @Test("a stuck region is promoted only by force, and is then replaced") func stuck() async throws {

@@ -1,9 +1,11 @@
+import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
+@testable import HoldfastReceiver
 
 @Suite("What write-ahead replication refuses", .throttled, TestEngine.needsPostgres) struct WALRefusalTests {
     private func execute(_ region: WALRegion, _ request: String, key: String) async -> Int {

@@ -1,9 +1,11 @@
+import Holdfast
 import HoldfastPlatform
 import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import Holdfast
+@testable import HoldfastCore
+@testable import HoldfastDatabase
 
 @Suite("Writing through a write-ahead log", .timeout(minutes: 20), .throttled, .needsPython) struct WALWriteTests {
     private typealias Refusal = DatabaseConnection.Failure

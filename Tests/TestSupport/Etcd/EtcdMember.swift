@@ -1,6 +1,7 @@
 private import Foundation
 private import Glibc
 private import HoldfastPlatform
+private import HoldfastProcess
 internal import HoldfastTesting
 
 /// One etcd process, which can be ended and started again.

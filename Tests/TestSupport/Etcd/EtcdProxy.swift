@@ -1,5 +1,6 @@
 private import Foundation
 private import HoldfastPlatform
+private import HoldfastProcess
 internal import HoldfastTesting
 
 /// A proxy in front of an etcd cluster, in a process of its own that ends when the last reference is released.

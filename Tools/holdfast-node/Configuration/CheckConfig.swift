@@ -1,7 +1,7 @@
 #if Server
 import ArgumentParser
 import Foundation
-import Holdfast
+import HoldfastCore
 import HoldfastPlatform
 import HoldfastServerAPI
 import HoldfastTextFormats

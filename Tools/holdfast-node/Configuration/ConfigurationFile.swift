@@ -1,6 +1,6 @@
 #if Server
 import Dispatch
-import Holdfast
+import HoldfastCore
 import HoldfastPlatform
 import HoldfastServerAPI
 import HoldfastTextFormats

@@ -1,7 +1,7 @@
 #if Server
 import ArgumentParser
 import HTTPTransport
-import Holdfast
+import HoldfastCore
 import HoldfastServerAPI
 import HoldfastTextFormats
 

@@ -1,5 +1,5 @@
 #if Server
-import Holdfast
+import HoldfastCore
 import HoldfastServerAPI
 import HoldfastTextFormats
 

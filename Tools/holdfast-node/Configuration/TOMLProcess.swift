@@ -1,6 +1,7 @@
 #if Server
 import Foundation
 import HoldfastPlatform
+import HoldfastProcess
 import HoldfastTextFormats
 import TOMLKit
 

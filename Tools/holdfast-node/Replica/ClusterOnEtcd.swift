@@ -1,7 +1,7 @@
 #if Etcd
 import EtcdLog
 import Foundation
-import Holdfast
+import HoldfastCore
 import HoldfastServerAPI
 import HoldfastTextFormats
 import RaftApply

@@ -1,7 +1,7 @@
 #if Etcd
 import Foundation
 import HTTPTransport
-import Holdfast
+import HoldfastCore
 import HoldfastPlatform
 import NIOCore
 import RaftApply

@@ -1,6 +1,6 @@
 #if Etcd
 import EtcdLog
-import Holdfast
+import HoldfastCore
 import HoldfastServerAPI
 import Logging
 import RaftApply

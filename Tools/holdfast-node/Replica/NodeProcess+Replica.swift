@@ -2,7 +2,7 @@
 import ArgumentParser
 import EtcdLog
 import Foundation
-import Holdfast
+import HoldfastCore
 import HoldfastPlatform
 import HoldfastServerAPI
 import HoldfastTextFormats

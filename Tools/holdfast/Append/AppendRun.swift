@@ -1,7 +1,7 @@
 import FoundationEssentials
 import Glibc
 import HTTPTransport
-import Holdfast
+import HoldfastCore
 import HoldfastPlatform
 import HoldfastTextFormats
 

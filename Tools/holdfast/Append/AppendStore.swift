@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 import HoldfastPlatform
 
 /// The store that `append` writes to, which is closed while the input is idle so that a replay can deliver the writes.

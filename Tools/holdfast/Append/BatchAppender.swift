@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 import HoldfastTextFormats
 
 /// Appends the batches of `append` to the store, and reports their outcome in terms of the input.

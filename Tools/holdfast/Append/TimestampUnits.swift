@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 import HoldfastTextFormats
 
 /// Warns once when `timestampMs` seems to be in another unit.

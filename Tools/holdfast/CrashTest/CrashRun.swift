@@ -1,7 +1,8 @@
 import CrashOracle
 import FoundationEssentials
-import Holdfast
+import HoldfastCore
 import HoldfastPlatform
+import HoldfastProcess
 import HoldfastTextFormats
 
 struct CrashRun {

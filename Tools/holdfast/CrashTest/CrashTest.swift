@@ -1,7 +1,7 @@
 import ArgumentParser
 import CrashOracle
 import Glibc
-import Holdfast
+import HoldfastCore
 import HoldfastPlatform
 import HoldfastTextFormats
 import HoldfastToolOptions

@@ -1,5 +1,5 @@
 import FoundationEssentials
-import Holdfast
+import HoldfastCore
 import HoldfastPlatform
 
 /// The path, owner, group and permission bits of one file of a store.

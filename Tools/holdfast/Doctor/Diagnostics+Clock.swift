@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 
 extension Diagnostics {
     /// Compares the store's time with the machine's clock, and warns if they differ by more than a minute.

@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 import HoldfastStoreTools
 
 extension Diagnostics {

@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 import HoldfastLMDB
 import HoldfastPlatform
 import HoldfastToolOptions

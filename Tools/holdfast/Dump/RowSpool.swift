@@ -1,5 +1,5 @@
-import Holdfast
 import HoldfastBytes
+import HoldfastCore
 import HoldfastPlatform
 import HoldfastStoreTools
 

@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 import HoldfastStoreTools
 
 /// The differences between two stores, summed up by region and kind.

@@ -1,5 +1,5 @@
 import ArgumentParser
-import Holdfast
+import HoldfastCore
 import HoldfastTextFormats
 
 /// Finds one queued entry, or throws an error that says what happened to it.

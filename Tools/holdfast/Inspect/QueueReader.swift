@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 import HoldfastTextFormats
 
 /// Reads the blocks of one queue in short transactions, so that none stays open while entries are printed.

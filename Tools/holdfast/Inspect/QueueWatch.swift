@@ -1,5 +1,5 @@
 import FoundationEssentials
-import Holdfast
+import HoldfastCore
 import HoldfastPlatform
 import HoldfastTextFormats
 

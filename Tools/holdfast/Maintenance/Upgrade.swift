@@ -1,5 +1,5 @@
 import ArgumentParser
-import Holdfast
+import HoldfastCore
 import HoldfastStoreTools
 
 struct Upgrade: ParsableCommand {

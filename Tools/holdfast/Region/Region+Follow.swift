@@ -1,7 +1,8 @@
 import ArgumentParser
 import FoundationEssentials
-import Holdfast
+import HoldfastCore
 import HoldfastPlatform
+import HoldfastProcess
 import HoldfastTextFormats
 
 extension Region {

@@ -1,5 +1,5 @@
 import ArgumentParser
-import Holdfast
+import HoldfastCore
 import HoldfastToolOptions
 
 /// The option `--exhausted`: what happens to an entry after the last allowed attempt.

@@ -1,5 +1,5 @@
 import ArgumentParser
-import Holdfast
+import HoldfastCore
 
 struct Drop: AsyncParsableCommand, Interruptible {
     static let configuration = CommandConfiguration(

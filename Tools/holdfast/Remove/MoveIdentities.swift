@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 import HoldfastStoreTools
 
 /// The identities under which a move queues its writes, and the receipts by which a repeated move recognises them.

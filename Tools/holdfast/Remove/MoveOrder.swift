@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 import HoldfastStoreTools
 
 /// Compares the entries of a move's source with the target's writes of the same keys.

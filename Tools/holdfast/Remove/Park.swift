@@ -1,5 +1,5 @@
 import ArgumentParser
-import Holdfast
+import HoldfastCore
 
 struct Park: AsyncParsableCommand, Interruptible {
     static let configuration = CommandConfiguration(

@@ -1,6 +1,6 @@
 import ArgumentParser
 import Glibc
-import Holdfast
+import HoldfastCore
 import HoldfastPlatform
 import HoldfastTextFormats
 import HoldfastToolOptions

@@ -1,8 +1,9 @@
 import FoundationEssentials
 import Glibc
 import HTTPTransport
-import Holdfast
+import HoldfastCore
 import HoldfastPlatform
+import HoldfastProcess
 import HoldfastTextFormats
 
 /// Sends batches to a region, either to a shell command that is started for each batch, or to a URL by HTTP POST.

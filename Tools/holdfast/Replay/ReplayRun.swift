@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 import HoldfastPlatform
 
 /// A running replay: the `ReplayService` that delivers the queue, and the tasks that decide when to stop it.

@@ -1,7 +1,7 @@
 import ArgumentParser
 import FoundationEssentials
 import HTTPTransport
-import Holdfast
+import HoldfastCore
 import HoldfastPlatform
 import HoldfastTextFormats
 

@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 import HoldfastPlatform
 import HoldfastTextFormats
 import Logging

@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 
 /// A primary that sends heartbeats, but has confirmed no writes for long enough to be a problem.
 struct BlockedPrimary {

@@ -1,5 +1,5 @@
 import ArgumentParser
-import Holdfast
+import HoldfastCore
 
 struct Replication: ParsableCommand {
     static let configuration = CommandConfiguration(

@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 import HoldfastTextFormats
 
 /// The error for a line that is not a valid command.

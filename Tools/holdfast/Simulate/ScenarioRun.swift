@@ -1,5 +1,5 @@
 import CrashOracle
-import Holdfast
+import HoldfastCore
 import HoldfastTextFormats
 
 /// Runs a scenario: a controller with a temporary store, and a clock that only the commands advance.

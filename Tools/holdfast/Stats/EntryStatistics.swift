@@ -1,5 +1,5 @@
-import Holdfast
 import HoldfastBytes
+import HoldfastCore
 
 /// Statistics over a stream of entries, computed in bounded memory.
 struct EntryStatistics {

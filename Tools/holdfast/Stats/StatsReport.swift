@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 import HoldfastTextFormats
 
 /// The output of `holdfast stats`: one list of rows, which a table shows in a section for each group.

@@ -1,5 +1,5 @@
-internal import Holdfast
 internal import HoldfastBytes
+internal import HoldfastCore
 internal import HoldfastPlatform
 private import Logging
 internal import ReplayFormat

@@ -1,4 +1,4 @@
-internal import Holdfast
+internal import HoldfastCore
 internal import HoldfastPlatform
 private import Logging
 internal import ReplayStore

@@ -1,5 +1,5 @@
-public import Holdfast
 private import HoldfastBytes
+public import HoldfastCore
 private import HoldfastPlatform
 internal import HoldfastTextFormats
 public import RegionFailover

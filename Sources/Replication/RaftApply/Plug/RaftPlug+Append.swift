@@ -1,4 +1,4 @@
-internal import Holdfast
+internal import HoldfastCore
 public import RegionFailover
 public import ReplayFormat
 public import ReplayStore

@@ -1,5 +1,5 @@
 private import Dispatch
-public import Holdfast
+public import HoldfastCore
 internal import HoldfastPlatform
 internal import ReplayFormat
 public import ReplayStore

@@ -1,4 +1,4 @@
-internal import Holdfast
+internal import HoldfastCore
 
 /// Exponential backoff with jitter.
 struct Backoff: Sendable {

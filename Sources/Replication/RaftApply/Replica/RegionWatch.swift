@@ -1,4 +1,4 @@
-internal import Holdfast
+internal import HoldfastCore
 internal import RegionFailover
 
 /// The failure detector's reporting policy: decides when this member proposes how long each region has been silent.

@@ -1,5 +1,5 @@
-package import Holdfast
 private import HoldfastBytes
+package import HoldfastCore
 internal import HoldfastPlatform
 internal import RegionFailover
 internal import ReplayFormat

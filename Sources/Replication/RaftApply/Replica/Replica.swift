@@ -1,4 +1,4 @@
-public import Holdfast
+public import HoldfastCore
 internal import HoldfastPlatform
 public import Logging
 internal import RegionFailover

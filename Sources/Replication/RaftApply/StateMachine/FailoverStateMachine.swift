@@ -1,5 +1,5 @@
-private import Holdfast
 internal import HoldfastBytes
+private import HoldfastCore
 package import HoldfastPlatform
 private import HoldfastStoreTools
 private import Logging

@@ -1,5 +1,5 @@
-internal import Holdfast
 private import HoldfastBytes
+internal import HoldfastCore
 internal import RegionFailover
 internal import ReplayFormat
 

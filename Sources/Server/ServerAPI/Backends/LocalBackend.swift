@@ -1,5 +1,5 @@
 private import FoundationEssentials
-package import Holdfast
+package import HoldfastCore
 package import HoldfastPlatform
 package import Logging
 package import RaftApply

@@ -1,4 +1,4 @@
-package import Holdfast
+package import HoldfastCore
 package import HoldfastPlatform
 package import HoldfastTextFormats
 package import Logging

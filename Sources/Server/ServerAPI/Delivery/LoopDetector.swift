@@ -1,5 +1,5 @@
 internal import HTTPTransport
-internal import Holdfast
+internal import HoldfastCore
 private import HoldfastPlatform
 
 /// Refuses a delivery to `/append` whose writes would return to a queue that they have already passed through.

@@ -1,6 +1,6 @@
 package import HTTPTransport
-package import Holdfast
 private import HoldfastBytes
+package import HoldfastCore
 private import HoldfastPlatform
 package import HoldfastTextFormats
 

@@ -1,5 +1,5 @@
 internal import HTTPTransport
-package import Holdfast
+package import HoldfastCore
 private import HoldfastPlatform
 private import Logging
 

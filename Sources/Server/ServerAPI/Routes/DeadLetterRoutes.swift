@@ -1,4 +1,4 @@
-internal import Holdfast
+internal import HoldfastCore
 private import HoldfastPlatform
 internal import HoldfastTextFormats
 internal import RaftApply

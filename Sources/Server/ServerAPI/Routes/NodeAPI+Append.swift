@@ -1,5 +1,5 @@
 internal import HTTPTransport
-internal import Holdfast
+internal import HoldfastCore
 internal import HoldfastTextFormats
 
 // The handler of `/append`. `NodeAPI.respond(to:)` explains why its helpers are not inlined.

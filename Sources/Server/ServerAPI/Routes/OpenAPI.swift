@@ -1,4 +1,4 @@
-internal import Holdfast
+internal import HoldfastCore
 internal import HoldfastTextFormats
 
 /// The OpenAPI 3.1 document of all routes.

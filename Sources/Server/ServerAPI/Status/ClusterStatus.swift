@@ -1,5 +1,5 @@
 internal import FoundationEssentials
-internal import Holdfast
+internal import HoldfastCore
 package import HoldfastTextFormats
 
 /// The response to `GET /status`, from which `holdfast-node status` builds its tables.

@@ -1,5 +1,5 @@
 private import Dispatch
-internal import Holdfast
+internal import HoldfastCore
 internal import HoldfastPlatform
 
 /// Reads a value from the disk for the probes, the metrics and the status, which must not wait for a disk that hangs.

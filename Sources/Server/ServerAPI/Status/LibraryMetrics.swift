@@ -1,4 +1,4 @@
-package import Holdfast
+package import HoldfastCore
 private import HoldfastPlatform
 internal import HoldfastTextFormats
 internal import Metrics

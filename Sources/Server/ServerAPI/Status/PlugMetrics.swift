@@ -1,4 +1,4 @@
-package import Holdfast
+package import HoldfastCore
 internal import HoldfastTextFormats
 package import RaftApply
 

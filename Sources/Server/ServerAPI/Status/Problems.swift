@@ -1,4 +1,4 @@
-internal import Holdfast
+internal import HoldfastCore
 package import HoldfastTextFormats
 
 /// A problem, and what the operator should do next.

@@ -1,4 +1,4 @@
-private import Holdfast
+private import HoldfastCore
 private import HoldfastPlatform
 package import HoldfastTextFormats
 

@@ -1,4 +1,4 @@
-public import Holdfast
+public import HoldfastCore
 
 /// A mistake that a store made with writes.
 public struct ConservationViolation: Sendable, Hashable, CustomStringConvertible {

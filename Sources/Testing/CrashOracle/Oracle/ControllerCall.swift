@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 
 /// A controller call that changes roles, states, the configuration or a queue's settings.
 enum ControllerCall: Sendable {

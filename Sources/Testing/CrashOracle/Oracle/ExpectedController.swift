@@ -1,4 +1,4 @@
-package import Holdfast
+package import HoldfastCore
 private import ReplayFormat
 private import ReplayStore
 

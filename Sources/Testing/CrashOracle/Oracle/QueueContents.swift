@@ -1,4 +1,4 @@
-public import Holdfast
+public import HoldfastCore
 internal import HoldfastStoreTools
 private import ReplayFormat
 private import ReplayStore

@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 
 /// What an interrupted call of `append` left in one region.
 enum CallTrace: Sendable {

@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 
 /// The expected history of one region's queue, which a ``ConservationOracle`` compares with the store.
 struct RegionAccount: Sendable {

@@ -1,4 +1,4 @@
-package import Holdfast
+package import HoldfastCore
 
 /// The start or the result of an operation on a store, which is recorded in a file so that it survives a crash.
 package enum CrashEvent: Sendable, Hashable {

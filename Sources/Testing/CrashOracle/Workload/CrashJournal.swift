@@ -1,5 +1,5 @@
 private import Glibc
-package import Holdfast
+package import HoldfastCore
 private import HoldfastPlatform
 private import ReplayStore
 

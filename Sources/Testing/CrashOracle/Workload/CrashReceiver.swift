@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 internal import HoldfastPlatform
 
 /// A receiver that accepts every second entry and refuses the others.

@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 private import HoldfastPlatform
 
 /// Runs a ``CrashWorkload`` in one process, until it finishes or is killed.

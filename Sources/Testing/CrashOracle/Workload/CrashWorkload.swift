@@ -1,4 +1,4 @@
-package import Holdfast
+package import HoldfastCore
 
 /// A random workload with all operations of a store, for a process that will be killed.
 ///

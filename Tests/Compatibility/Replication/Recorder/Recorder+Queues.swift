@@ -1,4 +1,6 @@
-@testable import Holdfast
+import Holdfast
+
+@testable import HoldfastCore
 @testable import RaftApply
 @testable import ReplayFormat
 @testable import ReplayStore

@@ -1,6 +1,7 @@
 import Foundation
+import Holdfast
 
-@testable import Holdfast
+@testable import HoldfastCore
 @testable import RaftApply
 @testable import ReplayFormat
 @testable import ReplayStore

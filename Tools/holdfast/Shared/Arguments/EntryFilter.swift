@@ -1,7 +1,7 @@
 import ArgumentParser
 import Glibc
-import Holdfast
 import HoldfastBytes
+import HoldfastCore
 import HoldfastPlatform
 import HoldfastTextFormats
 

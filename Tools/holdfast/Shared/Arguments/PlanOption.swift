@@ -1,6 +1,6 @@
 import ArgumentParser
-import Holdfast
 import HoldfastBytes
+import HoldfastCore
 import HoldfastZstd
 
 /// The option `--if-plan`, which binds the command that a plan prints to the state that the plan has listed.

@@ -1,6 +1,6 @@
 import ArgumentParser
 import FoundationEssentials
-import Holdfast
+import HoldfastCore
 import HoldfastPlatform
 
 extension CompletionKind {

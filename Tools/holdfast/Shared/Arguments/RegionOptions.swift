@@ -1,5 +1,5 @@
 import ArgumentParser
-import Holdfast
+import HoldfastCore
 
 /// The option `--region` of a subcommand that acts on one region.
 ///

@@ -1,5 +1,5 @@
 import ArgumentParser
-import Holdfast
+import HoldfastCore
 import HoldfastTextFormats
 
 /// Rejects an unknown subcommand, and suggests the one that the user probably meant.

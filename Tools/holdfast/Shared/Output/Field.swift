@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 import HoldfastTextFormats
 
 /// A value that a subcommand prints, in JSON or in a table.

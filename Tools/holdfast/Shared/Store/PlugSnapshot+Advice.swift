@@ -1,5 +1,5 @@
 import Glibc
-import Holdfast
+import HoldfastCore
 import HoldfastPlatform
 import HoldfastStoreTools
 import HoldfastTextFormats

@@ -1,6 +1,6 @@
 import Glibc
-import Holdfast
 import HoldfastBytes
+import HoldfastCore
 import HoldfastPlatform
 import HoldfastStoreTools
 import RaftApply

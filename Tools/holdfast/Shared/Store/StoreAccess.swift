@@ -1,5 +1,5 @@
 import Dispatch
-import Holdfast
+import HoldfastCore
 import HoldfastPlatform
 import HoldfastTextFormats
 import HoldfastZstd

@@ -1,4 +1,4 @@
-import Holdfast
+import HoldfastCore
 
 /// The settings, the failover state and the queues of a store, as of one commit.
 struct StoreState: Sendable {
