@@ -30,7 +30,7 @@ REPLICA = "Sources/Replication/RaftApply/"
 ETCD = "Sources/Replication/EtcdLog/"
 CORE = "Sources/Library/Core/"
 DATABASE = "Sources/Library/Database/"
-VERSIONS = CORE + "Commands/FailoverCommand+Version.swift"
+VERSIONS = CORE + "Commands/FailoverCommand.swift"
 # Many tests wait for a condition that a mutant never lets come true, so a timeout counts as a failure. To tell that
 # from a slow suite, the timeout is a multiple of the time that the same suites take without a mutant.
 TIMEOUT_FACTOR = 3

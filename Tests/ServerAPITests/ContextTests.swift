@@ -54,6 +54,46 @@ import Testing
         await node.backend.close()
     }
 
+    /// Pairs of requests that change different fields of the same settings to a number, and the route that shows both.
+    private static let pairs = [
+        ("/limits?region=eu", "entries", "bytes", "/limits?region=eu"), ("/limits", "entries", "bytes", "/limits"),
+        ("/replay?region=eu", "rate", "timeoutMs", "/replay?region=eu"),
+        ("/configure", "historyCapacity", "detectorPauseAfterMs", "/configuration"),
+    ]
+
+    @Test("concurrent changes of different settings both take effect", arguments: pairs)
+    func concurrentSettings(path: String, first: String, second: String, shown: String) async throws {
+        let node = try await LocalAPI()
+        for number in 5001...5020 {
+            async let one = node.must("POST", path, #"{"\#(first)":\#(number)}"#)
+            async let other = node.must("POST", path, #"{"\#(second)":\#(number)}"#)
+            _ = try await (one, other)
+            let text = await node.ask("GET", shown).text
+            try #require(text.contains(#""\#(first)":\#(number)"#) && text.contains(#""\#(second)":\#(number)"#))
+        }
+        await node.backend.close()
+    }
+
+    @Test("a change of outdated settings is refused, and an older log gets it without that condition")
+    func outdatedSettings() async throws {
+        let node = try await LocalAPI()
+        let change = FailoverCommand.setLimits("eu", QueueLimits(entriesMax: 2))
+        let guarded = change.with(FailoverCommand.Context(ifSettings: .setLimits("eu", QueueLimits(entriesMax: 1))))
+        await #expect(throws: HoldfastError.self) { try await node.target.perform(guarded, adding: []) }
+        #expect(try await node.target.store.statistics(of: "eu").limits == .unlimited)
+        #expect(try FailoverCommand.decode(kind: 60, guarded.encoded()) == guarded)
+        #expect(try guarded.adapted(to: FailoverCommand.versionMin) == change)
+        await node.backend.close()
+    }
+
+    @Test("a pause that would end in the past is refused as a route and as a message") func pastPause() async throws {
+        let node = try await LocalAPI()
+        #expect(await node.ask("POST", "/pause?region=eu&untilMs=1").status == 400)
+        #expect(await node.ask("POST", "/control", #"pause {"region":"eu","untilMs":1}"#).text.contains("in the past"))
+        #expect(try await !node.target.store.statistics(of: "eu").isPaused)
+        await node.backend.close()
+    }
+
     @Test("the encoding of a context is fixed, and a context cannot contain another one") func bytes() throws {
         let context = FailoverCommand.Context(ifEpoch: 2, ifRegions: ["a"], cause: LeadCause(by: "b", reason: "c"))
         let command = FailoverCommand.heartbeat("d").with(context)

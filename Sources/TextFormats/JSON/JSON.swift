@@ -129,6 +129,8 @@ extension JSON {
         }
     }
 
+    package var elements: [JSON]? { if case .array(let elements) = self { elements } else { nil } }
+
     package var stringValue: String? { if case .string(let text) = self { text } else { nil } }
 
     package var boolValue: Bool? { if case .bool(let value) = self { value } else { nil } }

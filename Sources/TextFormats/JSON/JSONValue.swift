@@ -66,6 +66,14 @@ extension RegionID: JSONReadable {
         guard let text = json.stringValue else { return nil }
         self.init(utf8: text.utf8)
     }
+
+    /// Parses a name, and quotes it in the error.
+    package init(named name: String) throws(JSONError) {
+        guard let region = RegionID(utf8: name.utf8) else {
+            throw JSONError("'\(name)' is not a valid name of a region: 1 to 63 of A-Z a-z 0-9 . _ -")
+        }
+        self = region
+    }
 }
 
 extension Timestamp: JSONReadable {
@@ -112,6 +120,21 @@ package struct JSONFields: Sendable, ExpressibleByDictionaryLiteral, JSONReadabl
         guard case .object(let all) = json else { return nil }
         self.all = all
     }
+
+    /// Reads the body of a request, which must be an object that has only `known` fields.
+    package init(_ json: JSON, known: [String]) throws(JSONError) {
+        guard case .object(let all) = json else { throw JSONError("The body is not a JSON object.") }
+        if let name = all.map(\.0).filter({ !known.contains($0) }).min() {
+            throw JSONError("'\(name)' is unknown; known are \(known.joined(separator: ", ")).")
+        }
+        self.all = all
+    }
+
+    /// The fields of both; of two with the same name, a read finds that of `first`.
+    package static func + (first: Self, second: Self) -> Self { Self(first.all + second.all) }
+
+    /// Whether the field is present, even if it is null.
+    package func contains(_ name: String) -> Bool { all.contains { $0.0 == name } }
 
     /// The value of a field; nil if it is absent.
     package func optional<Value: JSONReadable>(_ name: String, _: Value.Type = Value.self) throws(JSONError) -> Value? {

@@ -59,6 +59,14 @@ extension QueueLimits {
     }
 }
 
+extension TotalLimits {
+    package var members: JSONFields { ["entries": entriesMax, "bytes": bytesMax] }
+
+    package init(_ members: JSONFields) throws(JSONError) {
+        self.init(entriesMax: try members.optional("entries"), bytesMax: try members.optional("bytes"))
+    }
+}
+
 extension ReplaySettings {
     /// The settings, with the same names as in the output of `holdfast region replay`.
     package func members(_ region: RegionID) -> JSONFields {

@@ -245,10 +245,9 @@ import Testing
         ]
         for command in commands {
             let message = try ControlMessage(decoding: try #require(ControlMessage(command)).encoded().dropFirst(4))
-            #expect(try FailoverCommand(message.kind, message.members) == command)
-            #expect(
-                message.members.all.allSatisfy { ControlOperation.all[message.kind]?.members.contains($0.0) == true }
-            )
+            #expect(try FailoverCommand(message, now: Timestamp(milliseconds: -7)) == command)
+            let known = ControlOperation.all[message.kind]?.arguments.map(\.name) ?? []
+            #expect(message.members.all.allSatisfy { known.contains($0.0) })
         }
         var error = HoldfastError.full(
             "a",
@@ -267,7 +266,7 @@ import Testing
             contentsOf: Tool.source("Documentation/ControlSocket.md"),
             encoding: .utf8
         )
-        for (kind, names) in ControlOperation.all.mapValues(\.members) {
+        for (kind, names) in ControlOperation.all.mapValues({ $0.arguments.map(\.name) }) {
             let row = text.split(separator: "\n").first { $0.hasPrefix("| `\(kind)` |") } ?? ""
             #expect(!row.isEmpty && names.allSatisfy { row.contains("`\($0)`") }, "\(kind): \(names)")
         }

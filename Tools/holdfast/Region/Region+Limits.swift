@@ -91,9 +91,9 @@ extension Region {
                 guard let queue = queues.first(where: { $0.region == region }) else {
                     throw HoldfastError.unknownRegion(region)
                 }
-                wanted[region] = changed(queue.limits)
+                wanted[region] = try queue.limits.changed(by: change)
             }
-            let total = changed(try await store.totalLimits())
+            let total = try await store.totalLimits().changed(by: totalChange)
             let before = try await store.dropEstimates(now: store.now)
             // For other regions, ignore entries that the current limits would drop anyway.
             let drops = try await store.dropEstimates(of: wanted, total: total, now: store.now).filter {
@@ -112,8 +112,10 @@ extension Region {
             }
             try binding.check(digest)
             // Set the region's limits before the total limits, so that nothing has changed if the store refuses them.
-            for (region, limits) in wanted { try await store.execute(.setLimits(region, limits)) }
-            if setsTotal { try await store.execute(.setTotalLimits(total)) }
+            if setsRegion {
+                _ = try await store.respond(to: ControlMessage("change-limits", ["region": region] + change))
+            }
+            if setsTotal { _ = try await store.respond(to: ControlMessage("change-limits", totalChange)) }
             // Start with the queue that has the most to drop, since the others may then fit within the total limits.
             for (region, _) in drops.sorted(by: { $0.value.entries > $1.value.entries }) {
                 try await store.execute(.dropExcess(region))
@@ -136,21 +138,18 @@ extension Region {
             }
         }
 
-        private func changed(_ limits: QueueLimits) -> QueueLimits {
-            var limits = none ? QueueLimits.unlimited : limits
-            if let entries { limits.entriesMax = entries.most?.value }
-            if let bytes { limits.bytesMax = bytes.most?.bytes }
-            if let age { limits.ageMaxMilliseconds = age.most?.milliseconds }
-            if let overflow { limits.overflow = overflow.policy }
-            if let share { limits.sharePercent = share.most.map { UInt8(clamping: $0.value) } }
-            return limits
+        /// The fields of the request `change-limits` for the region.
+        private var change: JSONFields {
+            let given: JSONFields = [
+                "entries": entries?.json(\.value), "bytes": bytes?.json(\.bytes), "ageMs": age?.json(\.milliseconds),
+                "overflow": overflow?.policy.name, "sharePercent": share?.json(\.value),
+            ]
+            let removed = none ? QueueLimits.names.filter { !given.contains($0) } : []
+            return given + JSONFields(removed.map { ($0, .null) })
         }
 
-        private func changed(_ total: TotalLimits) -> TotalLimits {
-            var total = total
-            if let totalEntries { total.entriesMax = totalEntries.most?.value }
-            if let totalBytes { total.bytesMax = totalBytes.most?.bytes }
-            return total
+        private var totalChange: JSONFields {
+            ["entries": totalEntries?.json(\.value), "bytes": totalBytes?.json(\.bytes)]
         }
 
         // MARK: Showing
@@ -168,6 +167,11 @@ extension Region {
             try printer.end(empty: "The deployment has no region.")
         }
     }
+}
+
+extension Limit {
+    /// The limit as a field of a request, in which null removes it.
+    func json(_ number: (Value) -> UInt64) -> JSON { most.map(number).json }
 }
 
 extension Format {

@@ -1,5 +1,6 @@
 import ArgumentParser
 import HoldfastCore
+import HoldfastTextFormats
 import HoldfastToolOptions
 
 extension Region {
@@ -44,7 +45,8 @@ extension Region {
             try await target.change { store, more in
                 let before = try await store.statistics(of: target.region)
                 let events = try await store.execute(
-                    .pause(target.region, reason: reason, until: try pauseEnd(store.now))
+                    .pause(target.region, reason: reason, until: try pauseEnd(store.now)),
+                    ["forMs": length?.milliseconds]
                 )
                 .events
                 more = Self.fields(before, try await store.statistics(of: target.region))
@@ -52,9 +54,8 @@ extension Region {
             }
         }
 
-        /// Converts the end of the pause to the store's clock, which reads `now`; nil for an indefinite pause.
+        /// Converts the end of the pause to the store's clock, which reads `now`; nil if no time is given.
         private func pauseEnd(_ now: Timestamp) throws -> Timestamp? {
-            if let length { return now.advanced(by: Int64(clamping: length.milliseconds)) }
             // `--until` is in the machine's wall-clock time. If the store's clock differs from that by more than a
             // minute, the end of the pause is shifted by the difference below.
             let wall = Timestamp(milliseconds: SystemTime().wallMilliseconds)

@@ -1,12 +1,11 @@
 import ArgumentParser
 import HoldfastCore
+import HoldfastTextFormats
 import HoldfastToolOptions
 
 /// The option `--exhausted`: what happens to an entry after the last allowed attempt.
 enum ExhaustionArgument: String, CaseIterable, ExpressibleByArgument, Sendable {
     case halt, park, parkKey
-
-    fileprivate var policy: ReplaySettings.Exhaustion? { .init(name: rawValue) }
 }
 
 enum ReceiptsArgument: String, CaseIterable, ExpressibleByArgument, Sendable {
@@ -84,115 +83,58 @@ extension Region {
 
         private var region: RegionID { named.name }
 
+        /// The fields of the request `change-replay`.
+        private var change: JSONFields {
+            [
+                "batchEntries": batchEntries?.value, "batchBytes": batchBytes?.bytes, "rate": rate?.json(\.value),
+                "bytesRate": bytesRate?.json(\.bytes), "timeoutMs": timeout?.milliseconds,
+                "attemptsMax": attemptsMax?.json(\.value), "exhausted": exhausted?.rawValue,
+                "backoffBaseMs": backoffBase?.milliseconds, "backoffMaxMs": backoffMax?.milliseconds,
+                "receipts": receipts?.rawValue,
+            ]
+        }
+
         func validate() throws {
-            typealias Valid = ReplaySettings.Valid
-            try Self.checkRange(batchEntries?.value, option: "--batch-entries", range: Valid.batchEntries)
-            try Self.checkRange(
-                batchBytes?.bytes,
-                option: "--batch-bytes",
-                range: Valid.batchBytes,
-                rangeText: "1B to 64MiB"
-            )
-            try Self.checkRange(rate?.most?.value, option: "--rate", range: Valid.count)
-            try Self.checkRange(
-                bytesRate?.most?.bytes,
-                option: "--bytes-rate",
-                range: Valid.bytesRate,
-                rangeText: "1B or more"
-            )
-            try Self.checkRange(
-                timeout?.milliseconds,
-                option: "--timeout",
-                range: Valid.milliseconds,
-                rangeText: "1ms to 1d"
-            )
-            try Self.checkRange(attemptsMax?.most?.value, option: "--attempts-max", range: Valid.count)
-            try Self.checkRange(
-                backoffBase?.milliseconds,
-                option: "--backoff-base",
-                range: Valid.milliseconds,
-                rangeText: "1ms to 1d"
-            )
-            try Self.checkRange(
-                backoffMax?.milliseconds,
-                option: "--backoff-max",
-                range: Valid.milliseconds,
-                rangeText: "1ms to 1d"
-            )
-        }
-
-        private static func checkRange(
-            _ value: UInt64?,
-            option name: String,
-            range: ClosedRange<UInt64>,
-            rangeText words: String? = nil
-        ) throws {
-            guard let value, !range.contains(value) else { return }
-            throw ValidationError("\(name) must be \(words ?? "\(range.lowerBound) to \(range.upperBound)").")
-        }
-
-        /// Throws if setting `--backoff-base` or `--backoff-max` would leave the base delay above the maximum delay.
-        private func checkBackoff(_ settings: ReplaySettings) throws {
-            guard backoffBase != nil || backoffMax != nil,
-                settings.backoffBaseMilliseconds > settings.backoffMaxMilliseconds
-            else { return }
-            throw ValidationError(
-                "--backoff-base, \(durationText(Int64(settings.backoffBaseMilliseconds))), must not exceed "
-                    + "--backoff-max, which is \(durationText(Int64(settings.backoffMaxMilliseconds)))."
-            )
-        }
-
-        private var setsAnything: Bool {
-            batchEntries != nil || batchBytes != nil || rate != nil || bytesRate != nil || timeout != nil
-                || attemptsMax != nil || exhausted != nil || backoffBase != nil || backoffMax != nil || receipts != nil
+            for (field, range) in ReplaySettings.ranges {
+                guard let value: UInt64 = try change.optional(field), !range.contains(value) else { continue }
+                let option = field.replacing("Ms", with: "").replacing(/[A-Z]/) { "-" + $0.output.lowercased() }
+                let sizes = ["batchBytes": "1B to 64MiB", "bytesRate": "1B or more"]
+                let text = field.hasSuffix("Ms") ? "1ms to 1d" : sizes[field] ?? "1 to \(range.upperBound)"
+                throw ValidationError("--\(option) must be \(text).")
+            }
         }
 
         func run() async throws {
-            let settings: ReplaySettings
-            if setsAnything {
-                settings = try await argument.withStore { store in
-                    let settings = changed(try await currentSettings(of: region, store))
-                    try checkBackoff(settings)
-                    try await store.execute(.setReplaySettings(region, settings))
-                    return settings
-                }
-            } else {
-                settings = try argument.openReader().withSnapshot(at: region) { (view, _) throws(HoldfastError) in
+            let settings =
+                change.all.isEmpty
+                ? try argument.openReader().withSnapshot(at: region) { (view, _) throws(HoldfastError) in
                     try view.replaySettings(region)
-                }
-            }
+                } : try await argument.withStore { try await set($0) }
             try format.forObject.print(settings.fields(region))
         }
 
-        /// Reads the current settings; if they are damaged, prints a warning and returns the defaults.
-        private func currentSettings(
-            of region: RegionID,
-            _ store: StoreAccess
-        ) async throws(HoldfastError) -> ReplaySettings {
-            do throws(HoldfastError) {
-                return try await store.replaySettings(for: region)
-            } catch {
-                guard error.code == .damaged else { throw error }
+        private func set(_ store: StoreAccess) async throws -> ReplaySettings {
+            do {
+                try checkBackoff(try await store.replaySettings(for: region))
+                let request = ControlMessage("change-replay", ["region": region] + change)
+                return try ReplaySettings(try await store.respond(to: request).members)
+            } catch let error as HoldfastError where error.code == .damaged {
                 errorOutput("\(error.message)\nAll settings that are not given get their default values.")
-                return .standard
+                try checkBackoff(.standard)
+                let settings = try ReplaySettings.standard.changed(by: change)
+                try await store.execute(.setReplaySettings(region, settings))
+                return settings
             }
         }
 
-        private func changed(_ settings: ReplaySettings) -> ReplaySettings {
-            var settings = settings
-            if let batchEntries { settings.batchEntriesMax = UInt32(clamping: batchEntries.value) }
-            if let batchBytes { settings.batchBytesMax = UInt32(clamping: batchBytes.bytes) }
-            if let rate { settings.entriesPerSecondMax = rate.most.map { UInt32(clamping: $0.value) } }
-            if let bytesRate { settings.bytesPerSecondMax = bytesRate.most?.bytes }
-            if let timeout { settings.timeoutMilliseconds = UInt32(clamping: timeout.milliseconds) }
-            if let attemptsMax { settings.attemptsMax = attemptsMax.most.map { UInt32(clamping: $0.value) } }
-            if let policy = exhausted?.policy { settings.exhaustion = policy }
-            if let backoffBase { settings.backoffBaseMilliseconds = UInt32(clamping: backoffBase.milliseconds) }
-            if let backoffMax { settings.backoffMaxMilliseconds = UInt32(clamping: backoffMax.milliseconds) }
-            if let rule = receipts.flatMap({ ReplaySettings.Receipts(rawValue: $0.rawValue) }) {
-                settings.receipts = rule
-            }
-            return settings
+        /// Throws if `--backoff-base` or `--backoff-max` would leave the base delay above the maximum delay.
+        private func checkBackoff(_ present: ReplaySettings) throws {
+            let base = Int64(backoffBase?.milliseconds ?? UInt64(present.backoffBaseMilliseconds))
+            let most = Int64(backoffMax?.milliseconds ?? UInt64(present.backoffMaxMilliseconds))
+            guard backoffBase != nil || backoffMax != nil, base > most else { return }
+            throw ValidationError(
+                "--backoff-base, \(durationText(base)), must not exceed --backoff-max, which is \(durationText(most))."
+            )
         }
     }
 }

@@ -333,6 +333,15 @@ extension StoreTransaction {
 
     func check(_ context: FailoverCommand.Context) throws(HoldfastError) {
         if let machine = failover?.working { try context.check(machine) }
+        let isCurrent =
+            switch context.ifSettings {
+            case .configure(let configuration, _, _, _): failover?.working.configuration == configuration
+            case .setLimits(let region, let limits): try queue(region).row.limits == limits
+            case .setTotalLimits(let limits): totalLimits == limits
+            case .setReplaySettings(let region, let settings): try replaySettings(of: region) == settings
+            default: true
+            }
+        guard isCurrent else { throw .concurrentChange }
     }
 
     /// Runs a command of the failover machine, changes the queues accordingly, and records the events.

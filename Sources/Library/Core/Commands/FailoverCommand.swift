@@ -92,12 +92,21 @@ package enum FailoverCommand: Sendable, Hashable {
         package var ifRegions: [RegionID]?
         /// Who requested the command and why; the history records this if the command changes the acting primary.
         package var cause: LeadCause?
+        /// The settings from which the caller has derived the new ones, as the command that would store them.
+        ///
+        /// The command fails if they have changed since, because it would undo that change.
+        package var ifSettings: FailoverCommand?
 
-        package init(ifEpoch: UInt64? = nil, ifRegions: [RegionID]? = nil, cause: LeadCause? = nil) {
-            (self.ifEpoch, self.ifRegions, self.cause) = (ifEpoch, ifRegions, cause)
+        package init(
+            ifEpoch: UInt64? = nil,
+            ifRegions: [RegionID]? = nil,
+            cause: LeadCause? = nil,
+            ifSettings: FailoverCommand? = nil
+        ) {
+            (self.ifEpoch, self.ifRegions, self.cause, self.ifSettings) = (ifEpoch, ifRegions, cause, ifSettings)
         }
 
-        /// Throws if a precondition does not hold.
+        /// Throws if the epoch or the regions differ from the expected ones.
         package func check(_ machine: FailoverMachine) throws(HoldfastError) {
             try mappingFailoverErrors { () throws(FailoverError) in try machine.checkEpoch(ifEpoch) }
             guard let ifRegions, ifRegions != machine.configuration.regions else { return }
@@ -170,64 +179,72 @@ package enum FailoverCommand: Sendable, Hashable {
     }
 }
 
-/// The outcome of a command: its result, or a rejection that changed nothing.
-package enum FailoverOutcome: Sendable, Hashable {
-    case done
-    case events([FailoverEvent])
-    case promotion(Promotion)
-    case appended([AppendReceipt])
-    case acknowledged(AcknowledgeReceipt)
-    case drained(DrainReceipt)
-    /// A number whose meaning depends on the command.
-    ///
-    /// It is the number of entries that were parked or removed, or of dead letters that were retried or dropped, and
-    /// `isLast` says whether none are left to process. It can also be the number of a new pending failover or
-    /// switchover, or the fence of the write-ahead log.
-    case count(UInt64, isLast: Bool)
-    case refused(HoldfastError)
+// MARK: - Versions
 
-    /// The events that the failover state machine emitted.
-    package var events: [FailoverEvent] {
+// The command version of a replicated log defines the effect of its commands. A member proposes only from `versionMin`
+// on. The earlier rules remain because their entries are stored data: a member that restarts or joins executes them
+// again, and must reach the same state as the members that executed them first.
+
+extension FailoverCommand {
+    /// The newest command version that this build can execute, to which the leader raises the log.
+    package static let versionMax: UInt32 = 12
+    /// The oldest command version in which this build proposes, which is the newest one of the previous release.
+    package static let versionMin: UInt32 = 11
+
+    /// From this version on, an append compares a repeated write with the queued write of the same identity.
+    static let comparingVersion: UInt32 = 2
+    /// From this version on, a failover prefers regions that are not behind.
+    static let choosingVersion: UInt32 = 3
+    /// From this version on, write-ahead replication records no `replayed` events.
+    static let walStopVersion: UInt32 = 7
+    /// From this version on, a resync mark prevents the start of write-ahead replication.
+    static let requeueVersion: UInt32 = 8
+    /// From this version on, a region that is stuck at an entry of the write-ahead log is not promoted, and is replaced
+    /// as the primary.
+    static let stuckVersion: UInt32 = 8
+    /// From this version on, a region that is added again continues above its earlier positions.
+    package static let continuedPositionsVersion: UInt32 = 9
+    /// From this version on, stopping the write-ahead log of a store that awaits its primary marks every region.
+    static let formerPrimaryMarkVersion: UInt32 = 9
+    /// From this version on, a move marks the region of its source as needing a resync.
+    static let movedAwayMarkVersion: UInt32 = 9
+    /// From this version on, the replicas assign identities with a `Numbering`.
+    package static let numberingVersion: UInt32 = 10
+    /// From this version on, empty queues forget the gaps in the numbers of an application's writes.
+    package static let forgottenGapsVersion: UInt32 = 11
+    /// From this version on, an application's first write after a restore starts the `Numbering`, if no session has.
+    package static let provisionalNonceVersion: UInt32 = 11
+    /// From this version on, only a complete region is promoted, and it writes only after its predecessor has stopped
+    /// and its backlog has arrived.
+    ///
+    /// Before it, the failover machine has its legacy rules.
+    package static let safeLeadVersion: UInt32 = 12
+    /// From this version on, the store records the boundaries of appends, what the regions have responded, the queue
+    /// position at which a marked region lacks writes, and hashes of writes that expose a reused identity.
+    package static let deliveryVersion: UInt32 = 12
+
+    /// The command without what a log of `version` cannot carry; nil if nothing is left of it.
+    ///
+    /// - Throws: `illegalTransition` for a setting that such a log cannot store.
+    package func adapted(to version: UInt32) throws(HoldfastError) -> Self? {
+        guard version < Self.deliveryVersion else { return self }
         switch self {
-        case .events(let events): events
-        case .promotion(let promotion): promotion.events
-        default: []
+        case .withContext(let command, var context):
+            context.ifSettings = nil
+            return try command.adapted(to: version)?.with(context)
+        case .acknowledge(let region, let through, var batch, let epoch):
+            batch?.report = nil
+            return .acknowledge(region, through: through, batch: batch, ifEpoch: epoch)
+        case .recordFailure, .identifyOutbox, .recordEpochSeen: return nil
+        case .clearResync(let region, _): return .clearResync(region)
+        case .recordMissingWrite(let region, _): return .markResync(region)
+        case .setReplaySettings(_, let settings) where settings.receipts != .auto:
+            throw HoldfastError(
+                code: .illegalTransition,
+                message: "The setting 'receipts' needs this release on all members. Nothing was changed. Complete the "
+                    + "upgrade first."
+            )
+        default: return self
         }
     }
-
-    /// The old and the new primary of a promotion.
-    ///
-    /// - Throws: `damaged` if the outcome is that of another kind of command.
-    package var promotion: Promotion {
-        get throws(HoldfastError) {
-            guard case .promotion(let promotion) = self else { throw Self.wrong }
-            return promotion
-        }
-    }
-
-    /// The receipt of an acknowledgement.
-    ///
-    /// - Throws: `damaged` if the outcome is that of another kind of command.
-    package var acknowledged: AcknowledgeReceipt {
-        get throws(HoldfastError) {
-            guard case .acknowledged(let receipt) = self else { throw Self.wrong }
-            return receipt
-        }
-    }
-
-    /// The number of entries or dead letters that the command processed, and whether none are left to process.
-    ///
-    /// - Throws: `damaged` if the outcome is that of another kind of command.
-    package var processed: StoreTransaction.Processed {
-        get throws(HoldfastError) {
-            guard case .count(let count, let isLast) = self else { throw Self.wrong }
-            return StoreTransaction.Processed(count: count, isLast: isLast)
-        }
-    }
-
-    /// The error for an outcome that belongs to a different kind of command.
-    package static let wrong = HoldfastError(
-        code: .damaged,
-        message: "The stored outcome of a command belongs to another kind of command."
-    )
 }

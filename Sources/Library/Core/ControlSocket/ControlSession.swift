@@ -9,163 +9,162 @@ package import ReplayStore
 /// A service has one session for each connection to its socket. The command-line tool also uses a session when it opens
 /// a store itself, so a subcommand behaves the same in both cases.
 package final class ControlSession: Sendable {
-    /// The longest wait that a request can ask for, in milliseconds.
-    private static let waitMax: UInt32 = 60_000
-
     /// Returns the controller that executes the requests; nil once that controller has been released.
     private let target: @Sendable () -> (any ControlTarget)?
     /// A description of the client, for the log and the history.
     private let caller: String
     /// The queues that this client has claimed in order to read batches.
-    private let loans = Lock<[RegionID: ConsumerClaim]>([:])
+    private let claims = Lock<[RegionID: ConsumerClaim]>([:])
 
     package init(by caller: String, _ target: @escaping @Sendable () -> (any ControlTarget)?) {
         (self.caller, self.target) = (caller, target)
     }
 
     /// Whether the client has claimed a queue; evicting its connection would also release that claim.
-    var hasClaims: Bool { loans.withLock { !$0.isEmpty } }
+    var hasClaims: Bool { claims.withLock { !$0.isEmpty } }
 
-    /// Executes a request, and returns its response.
+    /// Executes a request, and returns its response; an invalid argument is reported as `malformedRequest`.
     ///
     /// `report`: Receives the `progress` messages, if the request asks for them.
     package func respond(to request: ControlMessage, report: @escaping @Sendable (ControlMessage) -> Void)
         async throws(HoldfastError) -> ControlMessage
     {
-        guard let target = target() else { throw .serviceEnds }
+        do {
+            return try await execute(request, report: report)
+        } catch {
+            throw error as? HoldfastError ?? .malformed("\(error)")
+        }
+    }
+
+    /// Does the same for a front end that has its own error for an invalid argument, which this throws as `JSONError`.
+    package func execute(_ request: ControlMessage, report: @escaping @Sendable (ControlMessage) -> Void) async throws
+        -> ControlMessage
+    {
+        guard let target = target() else { throw HoldfastError.serviceEnds }
         try check(request)
         switch request.kind {
         case "append": return ControlMessage("ok", try await append(request, target).members)
         case "wal-append": return ControlMessage("ok", try await target.appendToWAL(request).members)
-        case "hello": return ControlMessage("ok", try hello(request, target))
+        case "batch": return try await claimBatch(request.members, target)
+        case "retry-dead" where try !request.members.flag("force"): return try await retry(request.members, target)
+        case "fail", "switchover": return ControlMessage("ok", try await changeLead(request, target, report).members)
+        default: return ControlMessage("ok", try await result(of: request, target))
+        }
+    }
+
+    private func result(of request: ControlMessage, _ target: any ControlTarget) async throws -> JSONFields {
+        let fields = request.members
+        switch request.kind {
+        case "hello": return try hello(fields, target)
         case "look":
             try await target.flushToFiles()
-            return ControlMessage("ok", ["nowMs": target.now])
-        case "health": return ControlMessage("ok", try await target.health().healthFields(target.consumers))
-        case "batch": return try await claimBatch(request, target)
-        case "lease": return ControlMessage("ok", try await target.lease(try request.read(LeaseRequest.init)).members)
+            return ["nowMs": target.now]
+        case "health": return try await target.health().healthFields(target.consumers)
+        case "lease":
+            let lease = try LeaseRequest(fields)
+            if let epoch = try fields.epoch() { try await target.checkEpoch(epoch) }
+            return try await target.lease(lease).members
         case "lead":
-            let (epoch, wait) = try request.read { (members) throws(JSONError) in
-                (try members.optional("after", UInt64.self), try Self.waitMilliseconds(members))
-            }
-            return ControlMessage("ok", try await target.lead(after: epoch, within: wait).members)
-        case "sync":
-            return ControlMessage("ok", try await target.sync(request, within: try request.read(Self.waitMilliseconds)))
-        case "fail", "switchover":
-            return ControlMessage(
-                "ok",
-                FailoverOutcome.promotion(try await changeLead(request, target, report)).members
-            )
-        case "configure": return ControlMessage("ok", ["events": try await configure(request, target)])
-        case "create":
-            let change = try request.read { (members) throws(JSONError) in
-                try DeploymentChange(members.json, changing: nil)
-            }
-            return ControlMessage("ok", ["created": try await change.create(on: target)])
-        case "member": return ControlMessage("ok", try await target.memberStatus())
+            return try await target.lead(after: try fields.optional("after"), within: try fields.wait()).members
+        case "sync": return try await target.sync(fields, within: try fields.wait())
+        case "configure": return ["events": try await configure(fields, target)]
+        case "create": return ["created": try await DeploymentChange(fields.json, changing: nil).create(on: target)]
+        case "change-limits", "change-replay": return try await changeSettings(request, target)
+        case "member": return try await target.memberStatus()
         case "metrics":
-            guard let metrics = target.metrics else { throw .noMetrics }
-            return ControlMessage("ok", ["text": try await metrics()])
+            guard let metrics = target.metrics else { throw HoldfastError.noMetrics }
+            return ["text": try await metrics()]
         case "forget":
+            let name: String = try fields.required("member")
+            guard (1...255).contains(name.utf8.count) else { throw JSONError("\"member\" must be 1 to 255 bytes long") }
             // This is no error, because a caller may repeat the request, and a member expires by itself.
-            guard try await !target.forget(member: try request.read(Self.member)) else { return ControlMessage("ok") }
             let warning =
                 "No member has this name, so none was forgotten. The request 'member' lists those that report."
-            return ControlMessage("ok", ["warning": warning])
+            return ["warning": try await target.forget(member: name) ? nil : warning]
         case "raise-version":
-            let count = try request.read { (members) throws(JSONError) in try members.optional("members", UInt32.self) }
-            try await target.raiseVersion(members: count.map { Int($0) })
-            return ControlMessage("ok")
-        case "retry-dead": return try await retry(request, target)
+            try await target.raiseVersion(members: try fields.optional("members", UInt32.self).map { Int($0) })
+            return [:]
         case "remove":
-            let step = try request.read { (members) throws(JSONError) in try RemovalStep(members, by: caller) }
-            let result = try await target.remove(step, if: try Self.context(request))
-            return ControlMessage("ok", ["count": result.count, "mayArriveThrough": result.mayArriveThrough])
+            let result = try await target.remove(try RemovalStep(fields, by: caller), if: try fields.context())
+            return ["count": result.count, "mayArriveThrough": result.mayArriveThrough]
         case "accept-clock":
             let before = target.now
             try await target.acceptClock()
-            return ControlMessage("ok", ["beforeMs": before, "nowMs": target.now])
-        default:
-            let (command, rowBytes) = try request.read { (members) throws(JSONError) in
-                (try FailoverCommand(request.kind, members), try members.optional("rowBytes", [UInt32].self) ?? [])
-            }
-            if case .acknowledge(let region, let through, let batch, let epoch) = command {
-                let outcome = try await target.acknowledge(
-                    region,
-                    through: through,
-                    last: try request.read(Self.identity),
-                    of: batch,
-                    ifEpoch: epoch
-                )
-                return ControlMessage("ok", outcome.members)
-            }
-            if case .setLease = command { try target.checkIsController() }
-            let puts = rowBytes.map { min(Int($0), 2 * OutstandingWrite.valueSizeMax) }
-            // The command for "readmit" contains the expected epoch itself, and needs no context for it.
-            let context = request.kind == "readmit" ? FailoverCommand.Context() : try Self.context(request)
-            return ControlMessage("ok", try await target.perform(command, if: context, adding: puts).members)
+            return ["beforeMs": before, "nowMs": target.now]
+        default: return try await perform(try FailoverCommand(request, now: target.now), fields, target).members
         }
     }
 
-    private static func member(_ members: JSONFields) throws(JSONError) -> String {
-        let name: String = try members.required("member")
-        guard (1...255).contains(name.utf8.count) else { throw JSONError("\"member\" does not have 1 to 255 bytes") }
-        return name
-    }
-
-    private static func identity(_ members: JSONFields) throws(JSONError) -> WriteIdentity? {
-        guard let text = try members.optional("identity", String.self) else { return nil }
-        guard let identity = WriteIdentity(text: text) else {
-            throw JSONError("\"identity\" is not ORIGIN/INCARNATION/SEQUENCE")
-        }
-        return identity
-    }
-
-    private static func context(_ request: ControlMessage) throws(HoldfastError) -> FailoverCommand.Context {
-        FailoverCommand.Context(
-            ifEpoch: try request.read { (members) throws(JSONError) in try members.optional("epoch") }
-        )
-    }
-
-    private func configure(_ request: ControlMessage, _ target: any ControlTarget) async throws(HoldfastError)
-        -> [FailoverEvent]
+    private func perform(_ command: FailoverCommand, _ fields: JSONFields, _ target: any ControlTarget) async throws
+        -> FailoverOutcome
     {
-        let present = try await target.linearizableMachine().configuration
-        let change = try request.read { (members) throws(JSONError) in
-            try DeploymentChange(.object(members.all.filter { $0.0 != "epoch" }), changing: present)
+        switch command {
+        case .acknowledge(let region, let through, let batch, let epoch):
+            let text: String? = try fields.optional("identity")
+            let last = text.flatMap(WriteIdentity.init(text:))
+            guard last != nil || text == nil else {
+                throw JSONError("Give 'identity' as ORIGIN/INCARNATION/SEQUENCE, such as us/1/256.")
+            }
+            return try await target.acknowledge(region, through: through, last: last, of: batch, ifEpoch: epoch)
+        // This command contains the expected epoch itself.
+        case .readmit: return try await target.perform(command, adding: [])
+        case .setLease: try target.checkIsController()
+        case .retryDead where try fields.flag("dropReplaced"):
+            throw JSONError("it has both \"force\" and \"dropReplaced\"")
+        default: break
         }
-        return try await change.perform(on: target, ifEpoch: try Self.context(request).ifEpoch)
+        let rowBytes: [UInt32] = try fields.optional("rowBytes") ?? []
+        let puts = rowBytes.map { min(Int($0), 2 * OutstandingWrite.valueSizeMax) }
+        return try await target.perform(command, if: try fields.context(), adding: puts)
     }
 
-    private func retry(_ request: ControlMessage, _ target: any ControlTarget) async throws(HoldfastError)
-        -> ControlMessage
-    {
-        let (region, selection, force, drops) = try request.read { (members) throws(JSONError) in
-            (
-                try members.required("region", RegionID.self), try DeadLetterSelection(members),
-                try members.optional("force", Bool.self), try members.optional("dropReplaced") == true
-            )
+    private func configure(_ fields: JSONFields, _ target: any ControlTarget) async throws -> [FailoverEvent] {
+        try await target.retryingConcurrentChanges {
+            var present: FailoverConfiguration?
+            do throws(HoldfastError) {
+                present = try await target.linearizableMachine().configuration
+            } catch {
+                guard error.code == .notConfigured, fields.contains("local") || fields.contains("regions") else {
+                    throw error
+                }
+            }
+            return try await DeploymentChange(.object(fields.all.filter { $0.0 != "epoch" }), changing: present)
+                .perform(on: target, ifEpoch: try fields.epoch())
         }
-        guard force != true || !drops else { throw .malformed("it has both \"force\" and \"dropReplaced\"") }
-        let context = try Self.context(request)
-        if force == true {
-            return ControlMessage(
-                "ok",
-                try await target.perform(.retryDead(region, selection, below: .max), if: context).members
-            )
+    }
+
+    private func changeSettings(_ request: ControlMessage, _ target: any ControlTarget) async throws -> JSONFields {
+        let (fields, epoch, store) = (request.members, try request.members.epoch(), target.store)
+        if request.kind == "change-replay" {
+            let region = try fields.region()
+            return try await target.replace(
+                ifEpoch: epoch,
+                { try $0.changed(by: fields) },
+                by: { .setReplaySettings(region, $0) }
+            ) {
+                try await store.replaySettings(for: region)
+            }.members(region)
         }
+        if let region: RegionID = try fields.optional("region") {
+            return try await target.changeLimits(of: region, ifEpoch: epoch) { try $0.changed(by: fields) }.members
+        }
+        _ = try JSONFields(.object(fields.all.filter { $0.0 != "epoch" }), known: TotalLimits.names)
+        return try await target.replace(ifEpoch: epoch, { try $0.changed(by: fields) }, by: { .setTotalLimits($0) }) {
+            try await store.totalLimits()
+        }.members
+    }
+
+    private func retry(_ fields: JSONFields, _ target: any ControlTarget) async throws -> ControlMessage {
+        let (region, selection, context) = (try fields.region(), try DeadLetterSelection(fields), try fields.context())
+        let retry = GuardedRetry(region, selection, try fields.flag("dropReplaced") ? .dropReplaced : .refuse)
         _ = try await target.linearizableMachine()
-        let outcome = try await GuardedRetry(region, selection, drops ? .dropReplaced : .refuse).run(target.store) {
-            (command) async throws(HoldfastError) in try await target.perform(command, if: context)
+        let outcome = try await retry.run(target.store) { (command) async throws(HoldfastError) in
+            try await target.perform(command, if: context)
         }
-        switch outcome {
-        case .done(let result):
-            return ControlMessage("ok", JSONFields([("count", result.retried.json)] + result.members))
+        return switch outcome {
+        case .done(let result): ControlMessage("ok", ["count": result.retried] + JSONFields(result.members))
         case .refused(let refusal):
-            return ControlMessage(
-                "error",
-                ["code": refusal.code, "region": region, "message": refusal.message(region)]
-            )
+            ControlMessage("error", ["code": refusal.code, "region": region, "message": refusal.message(region)])
         }
     }
 
@@ -173,17 +172,13 @@ package final class ControlSession: Sendable {
         _ request: ControlMessage,
         _ target: any ControlTarget,
         _ report: @escaping @Sendable (ControlMessage) -> Void
-    ) async throws(HoldfastError) -> Promotion {
-        let (command, region, closing, within, reportsProgress) = try request.read { (members) throws(JSONError) in
-            (
-                try FailoverCommand(request.kind, members), try members.required("region", RegionID.self),
-                try members.optional("primaryIsOff", UInt64.self), try members.optional("withinMs", UInt32.self),
-                try members.optional("progress") == true
-            )
-        }
-        let reason: String = try request.read { (members) throws(JSONError) in try members.optional("reason") ?? "" }
+    ) async throws -> FailoverOutcome {
+        let (command, fields) = (try FailoverCommand(request, now: target.now), request.members)
+        let (reason, reportsProgress): (String, Bool) = (
+            try fields.optional("reason") ?? "", try fields.flag("progress")
+        )
         guard reason.utf8.count <= LeadCause.bytesMax else {
-            throw .malformed("\"reason\" has more than \(LeadCause.bytesMax) bytes")
+            throw JSONError("'reason' is longer than \(LeadCause.bytesMax) bytes.")
         }
         let change = LeadChange(target, cause: LeadCause(by: caller, reason: reason)) { progress in
             let members: JSONFields = [
@@ -191,18 +186,20 @@ package final class ControlSession: Sendable {
             ]
             if reportsProgress { report(ControlMessage("progress", members)) }
         }
-        if let closing {
-            let epoch = try request.read { (members) throws(JSONError) in try members.optional("epoch", UInt64.self) }
-            return try await change.finishAtOnce(closing, of: region, ifEpoch: epoch)
+        if let closing: UInt64 = try fields.optional("primaryIsOff") {
+            return .promotion(
+                try await change.finishAtOnce(closing, of: try fields.region(), ifEpoch: try fields.epoch())
+            )
         }
-        return try await change.run(command, within: within.map { Int64($0) } ?? LeadChange.withinMilliseconds)
+        let within = try fields.optional("withinMs", UInt64.self).map { Int64(clamping: $0) }
+        return .promotion(try await change.run(command, within: within ?? LeadChange.withinMilliseconds))
     }
 
     private func check(_ request: ControlMessage) throws(HoldfastError) {
-        guard let names = ControlOperation.all[request.kind]?.members else {
+        guard let arguments = ControlOperation.all[request.kind]?.arguments else {
             throw Self.unknownError("the request '\(request.kind)'")
         }
-        for (name, _) in request.members.all where !names.contains(name) {
+        for (name, _) in request.members.all where !arguments.contains(where: { $0.name == name }) {
             throw Self.unknownError("\"\(printable(String(name.prefix(64))))\" in the request '\(request.kind)'")
         }
         if case .none = request.content { return }
@@ -220,10 +217,8 @@ package final class ControlSession: Sendable {
         )
     }
 
-    private func hello(_ request: ControlMessage, _ target: any ControlTarget) throws(HoldfastError) -> JSONFields {
-        let (version, store) = try request.read { (members) throws(JSONError) in
-            (try members.required("version", UInt32.self), try members.optional("store", String.self))
-        }
+    private func hello(_ fields: JSONFields, _ target: any ControlTarget) throws -> JSONFields {
+        let (version, store): (UInt32, String?) = (try fields.required("version"), try fields.optional("store"))
         guard version <= ControlMessage.version else { throw Self.unknownError("version \(version)") }
         let own = target.store.storeID.description
         guard store ?? own == own else {
@@ -237,27 +232,14 @@ package final class ControlSession: Sendable {
         return ["version": ControlMessage.version, "store": own, "replica": target.isReplica, "nowMs": target.now]
     }
 
-    private static func waitMilliseconds(_ members: JSONFields) throws(JSONError) -> Int64 {
-        let milliseconds: UInt32 = try members.optional("waitMs") ?? 0
-        guard milliseconds <= waitMax else { throw JSONError("\"waitMs\" is more than \(waitMax)") }
-        return Int64(milliseconds)
-    }
-
-    private func append(_ request: ControlMessage, _ target: any ControlTarget) async throws(HoldfastError)
-        -> FailoverOutcome
-    {
-        let (sender, epoch, wait) = try request.read { (members) throws(JSONError) in
-            (
-                try members.optional("except", RegionID.self), try members.optional("epoch", UInt64.self),
-                try Self.waitMilliseconds(members)
-            )
-        }
-        let regions = try request.read { (members) throws(JSONError) -> [RegionID] in
-            guard sender != nil else { return try members.required("regions") }
-            guard try members.optional("regions", [RegionID].self) == nil else {
-                throw JSONError("it has both \"regions\" and \"except\"")
-            }
-            return []
+    private func append(_ request: ControlMessage, _ target: any ControlTarget) async throws -> FailoverOutcome {
+        let fields = request.members
+        let (sender, epoch, wait) = (
+            try fields.optional("except", RegionID.self), try fields.epoch(), try fields.wait()
+        )
+        let regions: [RegionID] = sender == nil ? try fields.required("regions") : []
+        guard try sender == nil || fields.optional("regions", [RegionID].self) == nil else {
+            throw JSONError("it has both \"regions\" and \"except\"")
         }
         let writes: AppendWrites =
             switch request.content {
@@ -265,10 +247,10 @@ package final class ControlSession: Sendable {
             case .new(let new): .new(new)
             case .none, .entries: .known([])
             }
-        let stated = try request.read { (members) throws(JSONError) in try Requeue(members: members) }
+        let stated = try Requeue(members: fields)
         if let stated, stated.receipt != nil {
             guard regions.count == 1, case .known(let known) = writes else {
-                throw .malformed("\"moved\" needs one region and identities")
+                throw JSONError("\"moved\" needs one region and identities")
             }
             return .appended(try await target.append(known, to: regions, as: stated, ifEpoch: epoch))
         }
@@ -278,12 +260,11 @@ package final class ControlSession: Sendable {
                 try await target.append(writes, to: regions, ifEpoch: epoch, waitMilliseconds: wait, as: requeue)
             )
         }
-        let commutes = try request.read { (members) throws(JSONError) in try members.optional("commutes") == true }
         return .appended(
             try await target.append(
                 writes,
                 except: sender,
-                commutes: commutes,
+                commutes: try fields.flag("commutes"),
                 ifEpoch: epoch,
                 waitMilliseconds: wait,
                 as: requeue
@@ -292,26 +273,18 @@ package final class ControlSession: Sendable {
     }
 
     /// Claims a queue for the rest of this session, and returns a batch of its entries.
-    private func claimBatch(_ request: ControlMessage, _ target: any ControlTarget) async throws(HoldfastError)
-        -> ControlMessage
-    {
-        let (region, from, entries, bytes, wait, interrupts) = try request.read { (members) throws(JSONError) in
-            (
-                try members.required("region", RegionID.self), try members.optional("from", UInt64.self),
-                min(Int(try members.optional("entries", UInt32.self) ?? 256), StoreLimits.callEntriesMax),
-                // Cap the batch at 16 MiB, which fits into a message even in the worst case of JSON escaping: keys that
-                // consist of control characters.
-                min(Int(try members.optional("bytes", UInt32.self) ?? 1 << 20), 16 << 20),
-                try Self.waitMilliseconds(members), try members.optional("interrupt") ?? false
-            )
-        }
+    private func claimBatch(_ fields: JSONFields, _ target: any ControlTarget) async throws -> ControlMessage {
+        let (region, from, wait) = (try fields.region(), try fields.optional("from", UInt64.self), try fields.wait())
+        let entries = min(Int(try fields.optional("entries", UInt32.self) ?? 256), StoreLimits.callEntriesMax)
+        // A batch of 16 MiB fits into a message even if JSON must escape every byte of its keys.
+        let bytes = min(Int(try fields.optional("bytes", UInt32.self) ?? 1 << 20), 16 << 20)
         // A client that asks for the boundaries of the appends ends its batches itself.
-        let continues = try request.read { (members) throws(JSONError) in try members.optional("continues") == true }
-        guard target.regions.contains(region) else { throw .unknownRegion(region) }
+        let (interrupts, continues) = (try fields.flag("interrupt"), try fields.flag("continues"))
+        guard target.regions.contains(region) else { throw HoldfastError.unknownRegion(region) }
         // The threads of an application that uses the C library share one session.
-        try loans.withLock { (loans) throws(HoldfastError) in
-            guard loans[region]?.interrupts != interrupts else { return }
-            loans[region] = try target.consumers.claimForClient(region, interrupts: interrupts, target.signal)
+        try claims.withLock { (claims) throws(HoldfastError) in
+            guard claims[region]?.interrupts != interrupts else { return }
+            claims[region] = try target.consumers.claimForClient(region, interrupts: interrupts, target.signal)
         }
         let deadline = Deadline(after: wait, on: target.source.polling)
         while true {
@@ -332,6 +305,19 @@ package final class ControlSession: Sendable {
             }
             await target.signal.wait(for: region, after: version, atMost: left, by: target.source.polling)
         }
+    }
+}
+
+extension JSONFields {
+    fileprivate func epoch() throws(JSONError) -> UInt64? { try optional("epoch") }
+
+    fileprivate func context() throws(JSONError) -> FailoverCommand.Context { .init(ifEpoch: try epoch()) }
+
+    /// How long the request may wait, in milliseconds.
+    fileprivate func wait() throws(JSONError) -> Int64 {
+        let milliseconds: UInt32 = try optional("waitMs") ?? 0
+        guard milliseconds <= 60_000 else { throw JSONError("\"waitMs\" is more than 60000") }
+        return Int64(milliseconds)
     }
 }
 

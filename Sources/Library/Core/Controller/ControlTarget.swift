@@ -72,6 +72,11 @@ extension ControlTarget {
         consumers.isClaimed(region) || (try? store.checkClaim(region)) == nil
     }
 
+    /// Throws `staleEpoch` unless `epoch` is the current one, for a request that performs no command.
+    package func checkEpoch(_ epoch: UInt64) async throws(HoldfastError) {
+        try FailoverCommand.Context(ifEpoch: epoch).check(try await linearizableMachine())
+    }
+
     /// Performs a command if the preconditions in `context`, such as the expected epoch, hold.
     ///
     /// They are checked atomically in the command's transaction.

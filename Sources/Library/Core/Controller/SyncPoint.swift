@@ -120,17 +120,13 @@ extension ControlTarget {
     }
 
     /// Responds to the request `sync`, which takes a sync point unless it has one, and waits for it.
-    func sync(_ request: ControlMessage, within milliseconds: Int64) async throws(HoldfastError) -> JSONFields {
-        let (region, given, sender) = try request.read { (members) throws(JSONError) in
-            (
-                try members.required("region", RegionID.self), try members.optional("point", String.self),
-                try members.optional("sender", RegionID.self)
-            )
-        }
+    func sync(_ fields: JSONFields, within milliseconds: Int64) async throws -> JSONFields {
+        let (region, given) = (try fields.region(), try fields.optional("point", String.self))
+        let sender: RegionID? = try fields.optional("sender")
         if given == nil, isReplica { _ = try await linearizableMachine() }
         let known = if let given { SyncPoint(given) } else { try await syncPoint(for: region) }
         guard let point = known, point.region == region else {
-            throw .malformed("\"point\" is no sync point of that region")
+            throw JSONError("\"point\" is no sync point of that region")
         }
         do throws(HoldfastError) {
             var outcome = try await wait(for: point, atMost: milliseconds)

@@ -13,22 +13,50 @@ package enum Role: String, CaseIterable, Comparable, Sendable {
 }
 
 /// A kind of request that a ``ControlSession`` executes: for the tool, on the control socket, or over HTTP.
+///
+/// The session checks the arguments, so that a rule holds for every front end. A route of the HTTP API only converts
+/// its query into these arguments.
 package struct ControlOperation: Sendable {
+    /// A field that a request may have; any other is rejected, so that a misspelled precondition is never ignored.
+    package struct Argument: Sendable, ExpressibleByStringLiteral {
+        package enum Kind: Sendable { case region, count, flag, text }
+
+        package let name: String
+        /// The type and the description of the parameter in a query; nil if only a message has this field.
+        package let parameter: (kind: Kind, help: String, isRequired: Bool)?
+
+        init(_ name: String, _ kind: Kind, _ help: String, isRequired: Bool = false) {
+            (self.name, parameter) = (name, (kind, help, isRequired))
+        }
+
+        package init(stringLiteral name: String) { (self.name, parameter) = (name, nil) }
+
+        package static let region = Self("region", .region, "The region.", isRequired: true)
+        package static let epoch = Self(
+            "epoch",
+            .count,
+            "A fencing token: the request fails unless this is the current epoch."
+        )
+        static let reason = Self("reason", .text, "Recorded in the history; at most \(LeadCause.bytesMax) bytes.")
+    }
+
     /// The minimum role for the operation over HTTP; nil if HTTP does not offer it as a message.
     ///
     /// On the control socket, the permissions of the socket file control access instead.
     package let role: Role?
-    /// The JSON fields that a request may have; any other is rejected, so that a misspelled or newer precondition is
-    /// never ignored.
-    package let members: [String]
-    /// Decodes the request into a command; nil if the session has a dedicated handler instead.
+    /// What the operation does; a node serves each operation that has this summary as a route of its own.
+    package let summary: String?
+    package let arguments: [Argument]
+    /// Decodes the request into a command at the store's time; nil if the session has a dedicated handler instead.
     let command: Decoder?
 
-    typealias Decoder = @Sendable (JSONFields) throws(JSONError) -> FailoverCommand
+    typealias Decoder = @Sendable (JSONFields, Timestamp) throws -> FailoverCommand
 
-    private init(_ role: Role?, _ members: [String], _ command: Decoder? = nil) {
-        (self.role, self.members, self.command) = (role, members, command)
+    private init(_ role: Role?, _ arguments: [Argument], summary: String? = nil, _ command: Decoder? = nil) {
+        (self.role, self.arguments, self.summary, self.command) = (role, arguments, summary, command)
     }
+
+    private static func fields(_ names: [String]) -> [Argument] { names.map(Argument.init(stringLiteral:)) }
 
     /// Every kind of request, by its name in the protocol.
     package static let all = [clients, primaries, settings, replays, replicas].reduce(into: [String: Self]()) {
@@ -42,7 +70,18 @@ package struct ControlOperation: Sendable {
         "lead": Self(.read, ["after", "waitMs"]),
         "sync": Self(.read, ["region", "point", "sender", "waitMs"]),
         "append": Self(.write, ["regions", "except", "commutes", "epoch", "waitMs", "moved", "requeued"]),
-        "ack": Self(.write, ["region", "through", "batch", "identity", "epoch"]) { (request) throws(JSONError) in
+        "ack": Self(
+            .write,
+            [
+                .region, Argument("through", .count, "The last position to acknowledge.", isRequired: true), "batch",
+                Argument(
+                    "identity",
+                    .text,
+                    "ORIGIN/INCARNATION/SEQUENCE of the write that was read there. The request fails if it differs."
+                ), .epoch,
+            ],
+            summary: "Removes the entries that the region has received."
+        ) { request, _ in
             .acknowledge(
                 try request.region(),
                 through: try request.required("through"),
@@ -50,89 +89,155 @@ package struct ControlOperation: Sendable {
                 ifEpoch: try request.optional("epoch")
             )
         },
-        "heartbeat": Self(.write, ["region", "epoch"]) { (request) throws(JSONError) in .heartbeat(try request.region())
+        "heartbeat": Self(.write, [.region, .epoch], summary: "Reports that a region is alive.") { request, _ in
+            .heartbeat(try request.region())
         },
-        "responded": Self(.write, ["region"]) { (request) throws(JSONError) in .response(try request.region()) },
-        "lease": Self(.write, ["region", "process", "drained", "waitsForBacklog", "epochSeen", "cluster", "nonce"]),
-        "wal-start": Self(.write, []) { _ in .wal(.start(nonce: .random(in: 0 ... .max))) },
+        "responded": Self(.write, ["region"]) { request, _ in .response(try request.region()) },
+        "lease": Self(
+            .write,
+            [
+                .region, Argument("process", .count, "A random number that identifies the process."),
+                Argument(
+                    "drained",
+                    .count,
+                    "The number of a pending change of primary, to confirm that the process has queued all its writes."
+                ), .epoch,
+                Argument("waitsForBacklog", .flag, "With false, a new primary gets a lease before its backlog."),
+                Argument("epochSeen", .count, "The highest epoch in any earlier response to the process."),
+                Argument("cluster", .count, "The hash of the cluster of an outbox plug."),
+                Argument("nonce", .count, "The number that an outbox plug changes when it loses its data."),
+            ],
+            summary: "Requests a lease for a region."
+        ),
+        "wal-start": Self(.write, []) { _, _ in .wal(.start(nonce: .random(in: 0 ... .max))) },
         "wal-append": Self(.write, ["region", "log", "base", "fence", "raisesFence"]),
     ]
 
     private static let primaries: [String: Self] = [
-        "fail": Self(.operate, ["region", "to", "force", "epoch", "primaryIsOff", "progress", "reason"]) {
-            (request) throws(JSONError) in
+        "fail": Self(
+            .operate,
+            [
+                .region, Argument("to", .region, "The region to promote instead of the planned successor."),
+                Argument(
+                    "force",
+                    .flag,
+                    "With 'to': promote that region even if it lacks writes, sends no heartbeats or is in no tier."
+                ), .epoch,
+                Argument(
+                    "primaryIsOff",
+                    .count,
+                    "The number of a pending failover to complete without waiting for the lease to expire. Use it "
+                        + "only if the old primary is certainly stopped."
+                ), "progress", .reason,
+            ],
+            summary: "Declares the acting primary failed, and promotes another region."
+        ) { request, _ in
             let (region, successor) = (try request.region(), try request.optional("to", RegionID.self))
-            let force = try request.optional("force") ?? false
-            guard successor != nil || !force else { throw JSONError("\"force\" needs \"to\"") }
+            let force = try request.flag("force")
+            guard successor != nil || !force else { throw JSONError("'force' needs 'to', the region that leads then.") }
             return .failover(of: region, to: successor, force: force, ifEpoch: try request.optional("epoch"))
         },
-        "switchover": Self(.operate, ["region", "epoch", "withinMs", "progress", "reason"]) {
-            (request) throws(JSONError) in .switchover(try request.region(), ifEpoch: try request.optional("epoch"))
-        },
-        "set-lease": Self(.operate, ["leaseMs", "epoch"]) { (request) throws(JSONError) in
-            .setLease(try request.optional("leaseMs"))
-        },
-        "readmit": Self(.operate, ["region", "maximumPending", "force", "epoch"]) { (request) throws(JSONError) in
+        "switchover": Self(
+            .operate,
+            [
+                .region, .epoch,
+                Argument("withinMs", .count, "How long the region may take to catch up; 5,000 ms by default."),
+                "progress", .reason,
+            ],
+            summary: "Makes a region the primary in a planned switchover, without losing a write."
+        ) { request, _ in .switchover(try request.region(), ifEpoch: try request.optional("epoch")) },
+        "set-lease": Self(.operate, ["leaseMs", "epoch"]) { request, _ in .setLease(try request.optional("leaseMs")) },
+        "readmit": Self(
+            .operate,
+            [
+                .region,
+                Argument("maximumPending", .count, "The maximum number of writes that may still be queued for it."),
+                Argument("force", .flag, "Readmit the region even if it is missing writes."), .epoch,
+            ],
+            summary: "Makes a demoted primary a secondary again, so that it can be promoted."
+        ) { request, _ in
             .readmit(
                 try request.region(),
                 maximumPending: try request.optional("maximumPending") ?? 0,
-                force: try request.optional("force") ?? false,
+                force: try request.flag("force"),
                 ifEpoch: try request.optional("epoch")
             )
         },
-        "clear-resync": Self(.operate, ["region", "force", "epoch"]) { (request) throws(JSONError) in
-            .clearResync(try request.region(), force: try request.optional("force") ?? false)
-        },
-        "mark-resync": Self(.operate, ["region"]) { (request) throws(JSONError) in .markResync(try request.region()) },
-        "wal-reset": Self(.operate, ["log"]) { (request) throws(JSONError) in
+        "clear-resync": Self(
+            .operate,
+            [.region, Argument("force", .flag, "Clears the mark although earlier entries are still queued."), .epoch],
+            summary: "Records that a region has received its missing writes by other means."
+        ) { request, _ in .clearResync(try request.region(), force: try request.flag("force")) },
+        "mark-resync": Self(.operate, ["region"]) { request, _ in .markResync(try request.region()) },
+        "wal-reset": Self(.operate, ["log"]) { request, _ in
             .wal(.reset(ifLog: try request.optional("log"), nonce: .random(in: 0 ... .max)))
         },
-        "wal-stop": Self(.operate, []) { _ in .wal(.stop) },
-        "wal-verify": Self(.operate, []) { _ in .wal(.verify) },
-        "wal-skip": Self(.operate, ["region"]) { (request) throws(JSONError) in .wal(.skip(try request.region())) },
+        "wal-stop": Self(.operate, []) { _, _ in .wal(.stop) },
+        "wal-verify": Self(.operate, []) { _, _ in .wal(.verify) },
+        "wal-skip": Self(.operate, ["region"]) { request, _ in .wal(.skip(try request.region())) },
     ]
 
-    private static let selection = ["region", "all", "positions", "keyBase64", "epoch"]
+    private static let selection: [Argument] = ["region", "all", "positions", "keyBase64", "epoch"]
+    package static let regionOfLimits = Argument(
+        "region",
+        .region,
+        "The region. Omit it for the total limits of all queues, which cover only entries and bytes."
+    )
 
     private static let settings: [String: Self] = [
-        "configure": Self(.operate, DeploymentChange.members + ["epoch"]),
-        "pause": Self(.operate, ["region", "reason", "untilMs", "epoch"]) { (request) throws(JSONError) in
-            .pause(
-                try request.region(),
-                reason: try request.optional("reason") ?? "",
-                until: try request.optional("untilMs")
-            )
+        "configure": Self(
+            .operate,
+            fields(DeploymentChange.members) + [.epoch],
+            summary: "Creates the deployment, or changes the settings that the body contains."
+        ),
+        "pause": Self(
+            .operate,
+            [
+                .region, Argument("reason", .text, "Shown with the region's status."), .epoch,
+                Argument("forMs", .count, "The duration of the pause, in milliseconds."),
+                Argument("untilMs", .count, "The end of the pause, in milliseconds since 1970."),
+            ],
+            summary: "Pauses the replay to a region; appends continue."
+        ) { request, now in
+            .pause(try request.region(), reason: try request.optional("reason") ?? "", until: try request.pauseEnd(now))
         },
-        "resume": Self(.operate, ["region", "untilMs", "epoch"]) { (request) throws(JSONError) in
+        "resume": Self(.operate, [.region, "untilMs", .epoch], summary: "Resumes a paused replay.") { request, _ in
             .resume(try request.region(), until: try request.optional("untilMs"))
         },
-        "drop-excess": Self(.operate, ["region", "epoch"]) { (request) throws(JSONError) in
-            .dropExcess(try request.region())
-        },
-        "set-limits": Self(.operate, ["region"] + QueueLimits.names + ["epoch"]) { (request) throws(JSONError) in
+        "drop-excess": Self(.operate, ["region", "epoch"]) { request, _ in .dropExcess(try request.region()) },
+        "change-limits": Self(
+            .operate,
+            [regionOfLimits, .epoch] + fields(QueueLimits.names),
+            summary: "Changes the limits that the body contains; null removes a limit. With dropOldest, the next "
+                + "append drops the excess."
+        ),
+        "change-replay": Self(
+            .operate,
+            [.region, .epoch] + fields(ReplaySettings.names.filter { $0 != "region" }),
+            summary: "Changes the replay settings that the body contains; null removes a limit."
+        ),
+        "set-limits": Self(.operate, ["region", "epoch"] + fields(QueueLimits.names)) { request, _ in
             .setLimits(try request.region(), try QueueLimits(request))
         },
-        "set-total-limits": Self(.operate, ["entries", "bytes", "epoch"]) { (request) throws(JSONError) in
-            .setTotalLimits(
-                TotalLimits(entriesMax: try request.optional("entries"), bytesMax: try request.optional("bytes"))
-            )
+        "set-total-limits": Self(.operate, ["epoch"] + fields(TotalLimits.names)) { request, _ in
+            .setTotalLimits(try TotalLimits(request))
         },
-        "set-replay": Self(.operate, ReplaySettings.names + ["epoch"]) { (request) throws(JSONError) in
+        "set-replay": Self(.operate, ["epoch"] + fields(ReplaySettings.names)) { request, _ in
             .setReplaySettings(try request.region(), try ReplaySettings(request))
         },
-        "retry-dead": Self(.operate, selection + ["force", "dropReplaced"]) { (request) throws(JSONError) in
+        "retry-dead": Self(.operate, selection + ["force", "dropReplaced"]) { request, _ in
             .retryDead(try request.region(), try DeadLetterSelection(request), below: .max)
         },
-        "drop-dead": Self(.operate, selection) { (request) throws(JSONError) in
+        "drop-dead": Self(.operate, selection) { request, _ in
             .dropDead(try request.region(), try DeadLetterSelection(request), below: .max)
         },
-        "remove": Self(.operate, RemovalStep.names + ["epoch"]),
+        "remove": Self(.operate, fields(RemovalStep.names) + ["epoch"]),
         "accept-clock": Self(.operate, []),
     ]
 
     /// The requests with which an application runs its own replicas; a node has routes and subcommands instead.
     private static let replicas: [String: Self] = [
-        "create": Self(nil, DeploymentChange.creationMembers),
+        "create": Self(nil, fields(DeploymentChange.creationMembers)),
         "member": Self(nil, []),
         "metrics": Self(nil, []),
         "forget": Self(nil, ["member"]),
@@ -141,13 +246,13 @@ package struct ControlOperation: Sendable {
 
     private static let replays: [String: Self] = [
         "batch": Self(nil, ["region", "from", "entries", "bytes", "waitMs", "interrupt", "continues"]),
-        "missing": Self(nil, ["region", "resyncs"]) { (request) throws(JSONError) in
+        "missing": Self(nil, ["region", "resyncs"]) { request, _ in
             .recordMissingWrite(try request.region(), resyncs: try request.required("resyncs"))
         },
-        "epoch-seen": Self(nil, ["epochSeen"]) { (request) throws(JSONError) in
+        "epoch-seen": Self(nil, ["epochSeen"]) { request, _ in
             .recordEpochSeen(try request.required("epochSeen"))
         },
-        "send-failed": Self(nil, ["region", "position", "atMs", "text"]) { (request) throws(JSONError) in
+        "send-failed": Self(nil, ["region", "position", "atMs", "text"]) { request, _ in
             let failure = DeliveryRecord.Failure(
                 position: try request.required("position"),
                 at: try request.required("atMs"),
@@ -155,31 +260,46 @@ package struct ControlOperation: Sendable {
             )
             return .recordFailure(try request.region(), failure)
         },
-        "take": Self(nil, ["region", "queue", "through"]) { (request) throws(JSONError) in
+        "take": Self(nil, ["region", "queue", "through"]) { request, _ in
             .take(try request.region(), through: try request.queuePlace("through"))
         },
-        "set-attempts": Self(nil, ["region", "queue", "position", "attempts"]) { (request) throws(JSONError) in
+        "set-attempts": Self(nil, ["region", "queue", "position", "attempts"]) { request, _ in
             .setAttempts(try request.region(), at: try request.queuePlace("position"), try request.required("attempts"))
         },
         "park": Self(nil, ["region", "queue", "first", "through", "byKey", "attempts", "reason", "rowBytes"]) {
-            (request) throws(JSONError) in .park(try request.region(), try ParkedEntries(request))
+            request,
+            _ in .park(try request.region(), try ParkedEntries(request))
         },
     ]
 }
 
 extension JSONFields {
-    fileprivate func region() throws(JSONError) -> RegionID { try required("region") }
+    func region() throws(JSONError) -> RegionID { try required("region") }
+
+    func flag(_ name: String) throws(JSONError) -> Bool { try optional(name) ?? false }
 
     fileprivate func queuePlace(_ name: String) throws(JSONError) -> FailoverCommand.QueuePlace {
         FailoverCommand.QueuePlace(queue: try required("queue"), position: try required(name))
     }
+
+    fileprivate func pauseEnd(_ now: Timestamp) throws(JSONError) -> Timestamp? {
+        let (length, until): (UInt64?, Timestamp?) = (try optional("forMs"), try optional("untilMs"))
+        guard length == nil || until == nil else { throw JSONError("Give only one of 'forMs' and 'untilMs'.") }
+        let end = length.map { now.advanced(by: Int64(clamping: $0)) } ?? until
+        guard let end, end <= now else { return end }
+        throw JSONError(
+            "The pause would end in the past: at \(end.milliseconds), while the store's time is \(now.milliseconds)."
+        )
+    }
 }
 
 extension FailoverCommand {
-    /// Decodes the command of a request.
-    init(_ kind: String, _ members: JSONFields) throws(JSONError) {
-        guard let decode = ControlOperation.all[kind]?.command else { throw JSONError("'\(kind)' is not a command") }
-        self = try decode(members)
+    /// Decodes the command of a request at the store's time `now`.
+    init(_ request: ControlMessage, now: Timestamp) throws {
+        guard let decode = ControlOperation.all[request.kind]?.command else {
+            throw JSONError("'\(request.kind)' is not a command")
+        }
+        self = try decode(request.members, now)
     }
 }
 
@@ -214,9 +334,8 @@ extension ControlMessage {
             self.init("take", ["region": region, "queue": place.queue, "through": place.position])
         case .dropExcess(let region): self.init("drop-excess", ["region": region])
         case .setLimits(let region, let limits):
-            self.init("set-limits", JSONFields([("region", region.json)] + limits.members.all))
-        case .setTotalLimits(let limits):
-            self.init("set-total-limits", ["entries": limits.entriesMax, "bytes": limits.bytesMax])
+            self.init("set-limits", ["region": region] + limits.members)
+        case .setTotalLimits(let limits): self.init("set-total-limits", limits.members)
         case .setReplaySettings(let region, let settings): self.init("set-replay", settings.members(region))
         case .setAttempts(let region, let place, let attempts):
             self.init(

@@ -14,8 +14,8 @@ package struct DeploymentChange: Sendable {
 
     /// The configuration after the change.
     package private(set) var configuration: FailoverConfiguration
-    /// The regions before the change; nil if it creates the deployment.
-    private let regionsBefore: [RegionID]?
+    /// The configuration before the change; nil if it creates the deployment.
+    private let present: FailoverConfiguration?
     /// Whether a region may be removed although it has queued writes.
     private let force: Bool
     /// The new entry and byte limits of every queue; `nil` keeps the current limit, and `.some(nil)` removes it.
@@ -24,48 +24,41 @@ package struct DeploymentChange: Sendable {
     /// Parses a `configure` request that changes the configuration `present`, which is nil if there is no deployment
     /// yet.
     package init(_ json: JSON, changing present: FailoverConfiguration?) throws(JSONError) {
-        let members = try BodyFields(json, known: Self.members)
-        var local = present?.local
-        if let name = try members.read("local", \.stringValue, "a string") { local = try BodyFields.region(name.json) }
-        let regions = try members.regions("regions") ?? present?.regions
-        guard let local else { throw JSONError("\"local\" is missing.") }
-        guard let regions else { throw JSONError("\"regions\" is not a list of names.") }
+        let fields = try JSONFields(json, known: Self.members)
+        guard let local = try fields.optional("local").map(RegionID.init(named:)) ?? present?.local else {
+            throw JSONError("\"local\" is missing.")
+        }
+        guard let regions = try fields.regions("regions") ?? present?.regions else {
+            throw JSONError("\"regions\" is not a list of names.")
+        }
         configuration = present ?? FailoverConfiguration(local: local, regions: regions)
-        (configuration.local, configuration.regions, regionsBefore) = (local, regions, present?.regions)
-        force = try members.read("force", \.boolValue, "true or false") ?? false
-        if members.contains("entriesMax") { entriesMax = .some(try members.number("entriesMax")) }
-        if members.contains("bytesMax") { bytesMax = .some(try members.number("bytesMax")) }
-        try changeSettings(members)
-        try changeRegions(members)
+        (configuration.local, configuration.regions, self.present) = (local, regions, present)
+        force = try fields.optional("force") ?? false
+        if fields.contains("entriesMax") { entriesMax = .some(try fields.optional("entriesMax")) }
+        if fields.contains("bytesMax") { bytesMax = .some(try fields.optional("bytesMax")) }
+        try changeSettings(fields)
+        try changeRegions(fields)
     }
 
-    private mutating func changeSettings(_ members: BodyFields) throws(JSONError) {
-        func number(_ name: String) throws(JSONError) -> Int64? {
-            try members.read(name, \.signedValue, "a whole number")
+    private mutating func changeSettings(_ fields: JSONFields) throws(JSONError) {
+        if let tiers: [[String]] = try fields.optional("tiers") {
+            configuration.tiers = try tiers.map { (tier) throws(JSONError) in try tier.map(RegionID.init(named:)) }
         }
-        if let tiers = try members.read("tiers", \.elements, "a list of lists of names") {
-            configuration.tiers = try tiers.map { (tier) throws(JSONError) in
-                guard let names = tier.elements else { throw JSONError("\"tiers\" is not a list of lists of names.") }
-                return try names.map(BodyFields.region)
-            }
+        if let after: Int64 = try fields.optional("suspectAfterMs") { configuration.suspectAfterMilliseconds = after }
+        if let capacity: Int = try fields.optional("historyCapacity") { configuration.historyCapacity = capacity }
+        if fields.contains("detectorPauseAfterMs") {
+            configuration.detectorPauseAfterMilliseconds = try fields.optional("detectorPauseAfterMs")
         }
-        if let after = try number("suspectAfterMs") { configuration.suspectAfterMilliseconds = after }
-        if let capacity = try number("historyCapacity") { configuration.historyCapacity = Int(clamping: capacity) }
-        if members.contains("detectorPauseAfterMs") {
-            configuration.detectorPauseAfterMilliseconds = try number("detectorPauseAfterMs")
-        }
-        if let automatic = try members.read("automaticFailover", \.boolValue, "true or false") {
-            configuration.automaticFailover = automatic
-        }
-        if members.contains("leaseMs") { configuration.leaseMilliseconds = try number("leaseMs") }
+        if let isOn: Bool = try fields.optional("automaticFailover") { configuration.automaticFailover = isOn }
+        if fields.contains("leaseMs") { configuration.leaseMilliseconds = try fields.optional("leaseMs") }
     }
 
     /// Applies "add" and "remove" idempotently: adding an existing region or removing a missing one does nothing.
-    private mutating func changeRegions(_ members: BodyFields) throws(JSONError) {
-        for region in try members.regions("add") ?? [] where !configuration.regions.contains(region) {
+    private mutating func changeRegions(_ fields: JSONFields) throws(JSONError) {
+        for region in try fields.regions("add") ?? [] where !configuration.regions.contains(region) {
             configuration.regions.append(region)
         }
-        guard let removed = try members.regions("remove") else { return }
+        guard let removed = try fields.regions("remove") else { return }
         configuration.regions.removeAll(where: removed.contains)
         let tiers = configuration.tiers.map { $0.filter { !removed.contains($0) } }.filter { !$0.isEmpty }
         // An empty tier list would make every region eligible for promotion. In that case keep the old tiers, which
@@ -105,25 +98,31 @@ package struct DeploymentChange: Sendable {
     }
 
     /// Stores the new configuration, and then updates each queue whose limits the request changes.
-    package func perform(on target: any ControlTarget, ifEpoch: UInt64?) async throws(HoldfastError) -> [FailoverEvent]
-    {
-        let command = FailoverCommand.configure(configuration, limits: nil, force: force, ifEpoch: ifEpoch)
-        let events = try await target.perform(command, if: FailoverCommand.Context(ifRegions: regionsBefore)).events
-        // A new deployment had no epoch that the caller could have expected.
-        let condition = FailoverCommand.Context(ifEpoch: regionsBefore == nil ? nil : ifEpoch)
-        for queue in try await target.store.statistics() {
-            let limits = limits(changing: queue.limits)
-            guard limits != queue.limits else { continue }
-            do throws(HoldfastError) {
-                try await target.perform(.setLimits(queue.region, limits), if: condition)
-            } catch {
-                var partial = error
-                partial.message =
+    ///
+    /// It throws `HoldfastError.concurrentChange` if the configuration is no longer the one that was changed.
+    package func perform(on target: any ControlTarget, ifEpoch: UInt64?) async throws -> [FailoverEvent] {
+        let before = present.map { FailoverCommand.configure($0, limits: nil, force: false, ifEpoch: nil) }
+        let events = try await target.perform(
+            .configure(configuration, limits: nil, force: force, ifEpoch: ifEpoch),
+            if: FailoverCommand.Context(ifRegions: present?.regions, ifSettings: before)
+        ).events
+        for queue in try await target.store.statistics() where limits(changing: queue.limits) != queue.limits {
+            do {
+                // A new deployment had no epoch that the caller could have expected.
+                _ = try await target.changeLimits(of: queue.region, ifEpoch: present == nil ? nil : ifEpoch, limits)
+            } catch var error as HoldfastError {
+                error.message =
                     "The configuration was stored, but setting the limits stopped at region '\(queue.region)': "
                     + error.message
-                throw partial
+                throw error
             }
         }
         return events
+    }
+}
+
+extension JSONFields {
+    fileprivate func regions(_ name: String) throws(JSONError) -> [RegionID]? {
+        try optional(name, [String].self)?.map(RegionID.init(named:))
     }
 }

@@ -1,53 +1,32 @@
 package import HoldfastTextFormats
+internal import RegionFailover
 package import ReplayFormat
 internal import ReplayStore
 
-// Validation and partial updates of a queue's settings.
+// Partial changes of a queue's settings: an absent field keeps its value, and null removes a limit.
 
 extension ReplaySettings {
     package static let names = standard.members("r").all.map(\.0)
 
-    /// The ranges of valid values for the replay settings.
-    package enum Valid {
-        package static let batchEntries = 1...UInt64(StoreLimits.callEntriesMax)
-        package static let batchBytes = 1...UInt64(StoreLimits.callBytesMax)
-        /// The valid range of the rate limit in entries per second, and of the maximum number of attempts.
-        package static let count = 1...UInt64(UInt32.max)
-        package static let bytesRate = 1...UInt64.max
-        /// The valid range of the send timeout and of the backoff bounds: up to one day.
-        package static let milliseconds: ClosedRange<UInt64> = 1...86_400_000
-    }
+    /// The valid values of each numeric field; the durations can be up to one day.
+    package static let ranges: KeyValuePairs<String, ClosedRange<UInt64>> = [
+        "batchEntries": 1...UInt64(StoreLimits.callEntriesMax), "batchBytes": 1...UInt64(StoreLimits.callBytesMax),
+        "rate": 1...UInt64(UInt32.max), "bytesRate": 1...UInt64.max, "timeoutMs": 1...86_400_000,
+        "attemptsMax": 1...UInt64(UInt32.max), "backoffBaseMs": 1...86_400_000, "backoffMaxMs": 1...86_400_000,
+    ]
 
-    /// Applies the fields of a request to these settings; null removes a limit.
-    package func changed(by json: JSON) throws(JSONError) -> Self {
-        let members = try BodyFields(json, known: Self.names)
-        func number(_ name: String, _ range: ClosedRange<UInt64>) throws(JSONError) -> UInt32? {
-            try members.number(name, range).map { UInt32(clamping: $0) }
+    package func changed(by change: JSONFields) throws(JSONError) -> Self {
+        for (name, range) in Self.ranges {
+            guard let number: UInt64 = try change.optional(name), !range.contains(number) else { continue }
+            throw JSONError("\"\(name)\" is \(number); give \(range.lowerBound) to \(range.upperBound).")
         }
-        var settings = self
-        settings.batchEntriesMax = try number("batchEntries", Valid.batchEntries) ?? batchEntriesMax
-        settings.batchBytesMax = try number("batchBytes", Valid.batchBytes) ?? batchBytesMax
-        settings.timeoutMilliseconds = try number("timeoutMs", Valid.milliseconds) ?? timeoutMilliseconds
-        settings.backoffBaseMilliseconds = try number("backoffBaseMs", Valid.milliseconds) ?? backoffBaseMilliseconds
-        settings.backoffMaxMilliseconds = try number("backoffMaxMs", Valid.milliseconds) ?? backoffMaxMilliseconds
-        if members.contains("rate") { settings.entriesPerSecondMax = try number("rate", Valid.count) }
-        if members.contains("bytesRate") {
-            settings.bytesPerSecondMax = try members.number("bytesRate", Valid.bytesRate)
+        if let name: String = try change.optional("exhausted"), Exhaustion(name: name) == nil {
+            throw JSONError("\"exhausted\" is '\(name)'; give halt, park or parkKey.")
         }
-        if members.contains("attemptsMax") { settings.attemptsMax = try number("attemptsMax", Valid.count) }
-        if let name = try members.read("exhausted", \.stringValue, "a string") {
-            guard let exhaustion = Exhaustion(name: name) else {
-                throw JSONError("\"exhausted\" is '\(name)'; give halt, park or parkKey.")
-            }
-            settings.exhaustion = exhaustion
-        }
-        if let name = try members.read("receipts", \.stringValue, "a string") {
-            guard let receipts = Receipts(rawValue: name) else {
-                throw JSONError("\"receipts\" is '\(name)'; give auto, required or off.")
-            }
-            settings.receipts = receipts
-        }
-        guard settings.backoffBaseMilliseconds <= settings.backoffMaxMilliseconds else {
+        let given = change.all.filter { !$0.1.isNull || ["rate", "bytesRate", "attemptsMax"].contains($0.0) }
+        let settings = try Self(JSONFields(given) + members("r"))
+        let changesBackoff = change.contains("backoffBaseMs") || change.contains("backoffMaxMs")
+        guard !changesBackoff || settings.backoffBaseMilliseconds <= settings.backoffMaxMilliseconds else {
             throw JSONError(
                 "\"backoffBaseMs\" is \(settings.backoffBaseMilliseconds); give at most \"backoffMaxMs\", which is "
                     + "\(settings.backoffMaxMilliseconds)."
@@ -60,21 +39,58 @@ extension ReplaySettings {
 extension QueueLimits {
     package static let names = ["entries", "bytes", "ageMs", "overflow", "sharePercent"]
 
-    /// Applies the fields of a request to these limits; null removes a limit.
-    package func changed(by json: JSON) throws(JSONError) -> Self {
-        _ = try BodyFields(json, known: Self.names)
-        // The first field with a given name wins, so the request overrides the current values.
-        return try Self(JSONFields((JSONFields(json: json)?.all ?? []) + members.all))
-    }
+    package func changed(by change: JSONFields) throws(JSONError) -> Self { try Self(change + members) }
 }
 
 extension TotalLimits {
-    /// Applies the fields of a request to these limits; null removes a limit.
-    package func changed(by json: JSON) throws(JSONError) -> Self {
-        let members = try BodyFields(json, known: ["entries", "bytes"])
-        return Self(
-            entriesMax: members.contains("entries") ? try members.number("entries") : entriesMax,
-            bytesMax: members.contains("bytes") ? try members.number("bytes") : bytesMax
-        )
+    package static let names = ["entries", "bytes"]
+
+    package func changed(by change: JSONFields) throws(JSONError) -> Self { try Self(change + members) }
+}
+
+// Each change reads the present settings, and stores the new ones only if those are still in effect.
+extension ControlTarget {
+    func changeLimits(of region: RegionID, ifEpoch: UInt64?, _ change: (QueueLimits) throws -> QueueLimits)
+        async throws -> QueueLimits
+    {
+        try await replace(ifEpoch: ifEpoch, change, by: { .setLimits(region, $0) }) {
+            try await store.statistics(of: region).limits
+        }
     }
+
+    func replace<Settings>(
+        ifEpoch: UInt64?,
+        _ change: (Settings) throws -> Settings,
+        by command: (Settings) -> FailoverCommand,
+        reading read: () async throws -> Settings
+    ) async throws -> Settings {
+        try await retryingConcurrentChanges {
+            _ = try await linearizableMachine()
+            let present = try await read()
+            let new = try change(present)
+            try await perform(command(new), if: .init(ifEpoch: ifEpoch, ifSettings: command(present)))
+            return new
+        }
+    }
+
+    /// Repeats `body` while another change overtakes it; one of the competing changes succeeds in each round.
+    func retryingConcurrentChanges<Value>(_ body: () async throws -> Value) async throws -> Value {
+        for _ in 1..<256 {
+            do {
+                return try await body()
+            } catch let error as HoldfastError where error.field == HoldfastError.concurrentChange.field {}
+        }
+        return try await body()
+    }
+}
+
+extension HoldfastError {
+    static let concurrentChange = {
+        var error = HoldfastError(
+            code: .illegalTransition,
+            message: "A concurrent request changed these settings. Nothing was changed. Retry this request."
+        )
+        error.field = "concurrentChange"
+        return error
+    }()
 }

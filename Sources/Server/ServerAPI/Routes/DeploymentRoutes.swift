@@ -26,27 +26,19 @@ extension Route {
         ) { api, request in
             .json(try await api.backend.deployment(try request.query.consistency()).machine.configuration.json)
         },
-        .post(
-            "/configure",
-            role: .operate,
-            summary: "Creates the deployment, or changes the settings that the body contains.",
-            parameters: [.epoch],
-            body: .json([
-                "local?": .region, "regions?": .list(.region), "add?": .list(.region), "remove?": .list(.region),
-                "tiers?": .list(.list(.region)), "suspectAfterMs?": .integer, "historyCapacity?": .integer,
-                "detectorPauseAfterMs?": .integer, "automaticFailover?": .flag, "leaseMs?": .integer,
-                "entriesMax?": .count,
-                "bytesMax?": .count, "force?": .flag,
-            ]),
-            returns: .json(.events)
-        ) { api, request in
-            let (epoch, body) = (try request.query.number("epoch"), try JSON(parsing: request.body))
-            if try await api.backend.create({ try DeploymentChange(body, changing: nil) }) { return api.response([]) }
-            let change = try DeploymentChange(
-                body,
-                changing: try await api.backend.view(.linearizable).machine?.configuration
-            )
-            return api.response(try await change.perform(on: try api.backend.requireTarget(), ifEpoch: epoch))
+        .alias(
+            of: "configure",
+            body: [
+                "local?": .region, "regions?": .list(.region), "tiers?": .list(.list(.region)),
+                "suspectAfterMs?": .integer, "historyCapacity?": .integer, "detectorPauseAfterMs?": .integer,
+                "automaticFailover?": .flag, "leaseMs?": .integer, "entriesMax?": .count, "bytesMax?": .count,
+                "force?": .flag, "add?": .list(.region), "remove?": .list(.region),
+            ]
+        ) { api, request, execute in
+            let isCreated = try await api.backend.create {
+                try DeploymentChange(try JSON(parsing: request.body), changing: nil)
+            }
+            return isCreated ? ["events": [FailoverEvent]()] : try await execute()
         },
         .get(
             "/history",
@@ -65,49 +57,6 @@ extension Route {
             let store = try await api.backend.store(try request.query.consistency())
             let events = try await store.read { (view) throws(HoldfastError) in try view.historyEntries().map(\.json) }
             return try .list(events, for: request.query)
-        },
-        .post(
-            "/heartbeat",
-            role: .write,
-            summary: "Reports that a region is alive.",
-            parameters: [.region, .epoch],
-            returns: .json(.events)
-        ) { api, request in
-            api.response(try await api.perform(.heartbeat(try request.query.region()), request).events)
-        },
-        .post(
-            "/readmit",
-            role: .operate,
-            summary: "Makes a demoted primary a secondary again, so that it can be promoted.",
-            parameters: [
-                .region,
-                Parameter("maximumPending", .count, "The maximum number of writes that may still be queued for it."),
-                Parameter("force", .flag, "Readmit the region even if it is missing writes."), .epoch,
-            ],
-            returns: .json(.events)
-        ) { api, request in
-            let query = request.query
-            let command = FailoverCommand.readmit(
-                try query.region(),
-                maximumPending: try query.number("maximumPending") ?? 0,
-                force: try query.flag("force"),
-                ifEpoch: try query.number("epoch")
-            )
-            return api.response(try await api.backend.requireTarget().perform(command, adding: []).events)
-        },
-        .post(
-            "/clear-resync",
-            role: .operate,
-            summary: "Records that a region has received its missing writes by other means.",
-            parameters: [
-                .region, Parameter("force", .flag, "Clears the mark although earlier entries are still queued."),
-                .epoch,
-            ],
-            returns: .json(.events)
-        ) { api, request in
-            let query = request.query
-            let command = FailoverCommand.clearResync(try query.region(), force: try query.flag("force"))
-            return api.response(try await api.perform(command, request).events)
         },
     ]
 }

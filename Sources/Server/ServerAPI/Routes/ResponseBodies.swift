@@ -4,15 +4,6 @@ internal import RaftApply
 
 // The response bodies of the HTTP API, which use the same field names as the output of `holdfast`.
 
-extension AcknowledgeReceipt {
-    var json: JSON {
-        .object([
-            ("region", .string(region.rawValue)), ("acknowledged", .unsigned(acknowledged)),
-            ("remaining", .unsigned(remaining)),
-        ])
-    }
-}
-
 extension DrainReceipt {
     func json(_ region: RegionID) -> JSON {
         .object([
@@ -46,8 +37,4 @@ extension QueueStatistics {
             ("lost", .unsigned(lost)), ("isPaused", .bool(isPaused)),
         ]
     }
-}
-
-extension TotalLimits {
-    var json: JSON { (["entries": entriesMax, "bytes": bytesMax] as JSONFields).json }
 }

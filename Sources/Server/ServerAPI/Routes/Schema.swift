@@ -38,6 +38,14 @@ struct Schema: Sendable, ExpressibleByDictionaryLiteral {
     }
     static func list(_ element: Self) -> Self { Self(keywords: ["type": "array", "items": element.json]) }
 
+    /// The names of an object's fields.
+    var names: [String] { properties.map { String($0.name.prefix { $0 != "?" }) } }
+
+    /// An object with those of `fields` that the schema describes.
+    func select(_ fields: JSONFields) -> JSON {
+        .object(names.compactMap { name in fields.all.first { $0.0 == name } })
+    }
+
     var json: JSON {
         guard !properties.isEmpty else { return keywords.json }
         let members = properties.map { name, schema -> (String, JSON) in

@@ -197,10 +197,7 @@ package struct StoreView: RowReader, ~Copyable {
 
     /// Returns the replay settings of a region's queue, or the defaults if none are stored.
     package func replaySettings(_ region: RegionID) throws(HoldfastError) -> ReplaySettings {
-        guard let fields = try controllerRow(Key.replaySettings(region)) else { return .standard }
-        return try format("The replay settings of region '\(region)'") { () throws(FormatError) in
-            try ReplaySettings(decoding: fields.span)
-        }
+        try ReplaySettings(row: try controllerRow(Key.replaySettings(region)), of: region)
     }
 
     /// Every region's row, in the order of the names' bytes.
@@ -366,5 +363,15 @@ extension StoreView {
         guard var stored = try? readSuperblock(source) else { return true }
         stored.journal = published.journal
         return stored == published
+    }
+}
+
+extension ReplaySettings {
+    /// Decodes a region's settings; a region without that row has the defaults.
+    init(row fields: [UInt8]?, of region: RegionID) throws(HoldfastError) {
+        self = try format("The replay settings of region '\(region)'") { () throws(FormatError) in
+            guard let fields else { return .standard }
+            return try ReplaySettings(decoding: fields.span)
+        }
     }
 }

@@ -246,6 +246,8 @@ extension StoreTransaction {
         for queue in core.queues.values { markDirty(queue) }
     }
 
+    package var totalLimits: TotalLimits { core.totalLimits }
+
     /// Sets the limits of some regions' queues, for all of these regions or for none.
     ///
     /// Throws if the regions' reserved shares of the total limit would add up to more than 100 %.

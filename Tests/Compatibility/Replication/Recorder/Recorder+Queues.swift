@@ -96,6 +96,10 @@ extension Recorder {
             try await run(.retryDead("eu", .all, below: 9999), refusedWith: .full)
         }
         try await run(.setTotalLimits(.unlimited))
+        let limited = FailoverCommand.setTotalLimits(TotalLimits(entriesMax: 9))
+        try await run(limited.with(.init(ifSettings: .setTotalLimits(.unlimited))))
+        try await run(limited.with(.init(ifSettings: .setTotalLimits(.unlimited))), refusedWith: .illegalTransition)
+        try await run(.withContext(.setTotalLimits(.unlimited), .init(ifSettings: limited)))
 
         let incarnations = (1...18).map {
             OutstandingWrite(origin: "ap", incarnation: $0, sequence: 5, key: "k", value: "v")
