@@ -2,7 +2,7 @@ private import HTTPTransport
 internal import HoldfastCore
 private import HoldfastCurl
 private import HoldfastPlatform
-internal import HoldfastServerAPI
+internal import HoldfastServerCore
 private import HoldfastTextFormats
 internal import Logging
 internal import RaftApply
@@ -55,10 +55,10 @@ final class Member: Sendable {
         self.callbacks = callbacks
         var replicaOptions = ReplicaOptions(name: options.name)
         replicaOptions.logger = logger
-        let deliveries = Deliveries(Receivers(options.sinks), logger)
+        let receivers = Receivers(options.sinks)
         plug = RaftPlug(state, options: replicaOptions) { replica in
             let target = ReplicatedController(replica).target
-            try await RegionReplays(target, member: options.name, deliveries, Shutdown(), readmits: true).run {
+            try await RegionReplays(target, member: options.name, receivers, Shutdown(), readmits: true).run {
                 options.heartbeat ?? target.machine?.configuration.local
             }
         }
@@ -66,7 +66,7 @@ final class Member: Sendable {
             LeadKeeper(outbox: plug, region: region, controller: address.address.shown, ask: address.leaseClient.lease)
         }
         let controller = ReplicatedController(plug)
-        let target = controller.target(metrics: PlugMetrics.source(controller, deliveries))
+        let target = controller.target(metrics: PlugMetrics.source(controller, receivers))
         session = ControlSession(by: "the application") { target }
         services = Task { [keeper] in
             await withDiscardingTaskGroup { group in

@@ -1,7 +1,7 @@
 internal import HTTPTransport
 internal import HoldfastCore
 private import HoldfastPlatform
-internal import HoldfastServerAPI
+internal import HoldfastServerCore
 internal import HoldfastTextFormats
 internal import Logging
 

@@ -84,6 +84,15 @@ class ProblemTest(RestoringTest):
         self.reported(node, "totalLimit")
         self.assertEqual(node.metrics()["holdfast_total_limit_ratio"], 1)
         self.assertIn("totalLimit", tool("doctor", node.directory).stdout)
+        self.assertIn("at the limit of all queues", node.ask("POST", "/control", "health").text)
+
+    def test_a_concern_that_only_the_health_of_the_store_knows(self) -> None:
+        node = self.local("--deployment", "us,eu")
+        for number in range(16):
+            names = [f"r{number}-{index}" for index in range(50)]
+            node.post("/configure", {"add": names})
+            node.post("/configure", {"remove": names})
+        self.reported(node, "store")
 
     def test_dead_letters_that_exceed_a_limit(self) -> None:
         node = self.local("--deployment", "us,eu")

@@ -7,6 +7,7 @@ import Testing
 
 @testable import HoldfastCore
 @testable import HoldfastServerAPI
+@testable import HoldfastServerCore
 @testable import RaftApply
 
 @Suite("The conditions and causes of commands", .throttled) struct ContextTests {

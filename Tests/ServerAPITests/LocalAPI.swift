@@ -6,6 +6,7 @@ import TestSupport
 import Testing
 
 @testable import HoldfastServerAPI
+@testable import HoldfastServerCore
 
 /// The API of a local node with the regions us, eu and ap, without a server.
 struct LocalAPI {
@@ -16,7 +17,7 @@ struct LocalAPI {
     init(_ server: ServerState = ServerState(address: "http://localhost:7001", version: "0")) async throws {
         directory = try TemporaryDirectory()
         backend = try await LocalBackend("local", at: directory.appending("store"), options: .small)
-        api = NodeAPI(backend, Deliveries(Receivers([:]), backend.logger)) { server }
+        api = NodeAPI(backend, Receivers([:])) { server }
         try await must("POST", "/configure", #"{"local":"us","regions":["us","eu","ap"],"suspectAfterMs":3600000}"#)
     }
 

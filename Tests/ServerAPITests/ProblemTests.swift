@@ -4,6 +4,7 @@ import TestSupport
 import Testing
 
 @testable import HoldfastServerAPI
+@testable import HoldfastServerCore
 
 @Suite("The problems of a node", .throttled) struct ProblemTests {
     private func problems(_ node: LocalAPI) async throws -> [(text: String, isCommand: Bool)] {

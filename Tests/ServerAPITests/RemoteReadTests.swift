@@ -5,6 +5,7 @@ import TestSupport
 import Testing
 
 @testable import HoldfastServerAPI
+@testable import HoldfastServerCore
 
 @Suite("Reading a store through excerpts", .throttled) struct RemoteReadTests {
     private typealias Rows = [[UInt8]]

@@ -4,6 +4,7 @@ import TestSupport
 import Testing
 
 @testable import HoldfastServerAPI
+@testable import HoldfastServerCore
 
 @Suite("The roles of tokens", .throttled) struct RoleTests {
     /// The routes that a service may use to change something; only operators may use any other POST that does.

@@ -5,6 +5,7 @@ import HTTPTransport
 import HoldfastCore
 import HoldfastPlatform
 import HoldfastServerAPI
+import HoldfastServerCore
 import HoldfastTextFormats
 import HoldfastToolOptions
 import Logging
@@ -138,7 +139,7 @@ struct Run: AsyncParsableCommand {
             probeAddress: try probeListen.map(ListenAddress.init),
             gate: StartupGate(name),
             configuration: file,
-            deliveries: Deliveries(file.receivers, logger),
+            receivers: file.receivers,
             readmits: !noReadmit,
             etcdTLS: HTTPClientTLS(authorityPath: replica.authority, certificatePath: replica.certificate),
             logger: logger,

@@ -5,6 +5,7 @@ import HTTPTransport
 import HoldfastCore
 import HoldfastPlatform
 import HoldfastServerAPI
+import HoldfastServerCore
 import HoldfastTextFormats
 import NIOPosix
 
@@ -50,7 +51,7 @@ struct Status: AsyncParsableCommand {
         }
         let response = try await fetchStatus(url, address, with: client)
         guard let json = try? JSON(parsing: response), case .object(let members) = json,
-            let status = try? ClusterStatus(json)
+            let status = try? json.decoded(as: ClusterStatus.self)
         else {
             throw Failure(
                 .formatTooNew,

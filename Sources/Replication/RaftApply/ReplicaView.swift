@@ -31,13 +31,17 @@ extension ReplicatedController {
     public func view(_ consistency: ReadConsistency = .linearizable) async throws(HoldfastError) -> ReplicaView {
         try await replica.wait(for: consistency)
         return try await replica.stateMachine.store.read { (view) throws(HoldfastError) in
-            let index = try RaftRows.Applied.read(try view.row(RaftRows.appliedKey, in: .raft)).index
-            return try ReplicaView(view, index: index)
+            try ReplicaView(view, index: try view.appliedIndex())
         }
     }
 }
 
 extension StoreView {
+    /// The index of the last entry that a replica's store has applied.
+    package func appliedIndex() throws(HoldfastError) -> UInt64 {
+        try RaftRows.Applied.read(try row(RaftRows.appliedKey, in: .raft)).index
+    }
+
     /// The index of the last command that a replica's store has applied from its log; 0 if there is none.
     package func lastCommandIndex() throws(HoldfastError) -> UInt64 {
         try RaftRows.Applied.read(try row(RaftRows.appliedKey, in: .raft)).lastCommandIndex

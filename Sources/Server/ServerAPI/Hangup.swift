@@ -1,5 +1,6 @@
 private import HoldfastCore
 private import HoldfastPlatform
+internal import HoldfastServerCore
 
 /// Tells the requests of a connection that the client has closed it, or at least its own side.
 ///
@@ -23,24 +24,5 @@ package final class Hangup: Sendable {
             let version = changes.version(of: nil)
             if !isSignalled { await changes.wait(for: nil, after: version) }
         }
-    }
-}
-
-/// Runs `body`, cancels it once `trigger` has returned, and returns its result in either case.
-func cancelling<Value: Sendable>(
-    _ body: @escaping @Sendable () async throws -> Value,
-    after trigger: @escaping @Sendable () async -> Void
-) async throws -> Value {
-    try await withThrowingTaskGroup(of: Value?.self) { group in
-        group.addTask { try await body() }
-        group.addTask {
-            await trigger()
-            return nil
-        }
-        while let result = try await group.next() {
-            group.cancelAll()
-            if let result { return result }
-        }
-        preconditionFailure("the body has neither returned nor thrown")
     }
 }

@@ -22,3 +22,10 @@ package func isPlain(_ text: String) -> Bool {
     for index in 0..<bytes.count { others |= bytes[index] &- 0x20 < 0x5F ? 0 : 1 }
     return others == 0
 }
+
+/// Quotes `text` as one word of a shell command.
+package func shellQuoted(_ text: String) -> String {
+    let plain = text.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || "/._-+".contains($0)) }
+    if plain, !text.isEmpty, !text.hasPrefix("-") { return text }
+    return "'" + text.split(separator: "'", omittingEmptySubsequences: false).joined(separator: #"'\''"#) + "'"
+}

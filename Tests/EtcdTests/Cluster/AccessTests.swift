@@ -3,6 +3,7 @@ import Foundation
 import Glibc
 @testable import HoldfastNode
 @testable import HoldfastServerAPI
+@testable import HoldfastServerCore
 import HoldfastTesting
 import ReplayStore
 import TestSupport
@@ -145,15 +146,21 @@ struct AccessTests {
             #expect(outcome.errorOutput.contains("everyone who reaches it can read and change everything") == isExposed)
         }
         #expect(APIEndpoint.exposure(true, true) == nil)
-        let delay = String(decoding: try JSONEncoder().encode(DiskDelay()), as: UTF8.self)
         for (isEncrypted, isGuarded) in [(true, false), (false, true), (false, false)] {
             let text = try #require(APIEndpoint.exposure(isEncrypted, isGuarded))
             #expect(text.contains("no TLS") == !isEncrypted && text.contains("needs no token") == !isGuarded)
-            let answer =
-                #"{"member":"r1","appliedIndex":1,"lastIndex":1,"leader":"r1","epoch":1,"#
-                + #""mode":"replicated","needsCredentials":false,"certificates":[],"diskDelay":\#(delay),"#
-                + #""replicas":[],"regions":[],"exposure":"\#(text)"}"#
-            let status = try JSONDecoder().decode(ClusterStatus.self, from: Data(answer.utf8))
+            let status = ClusterStatus(
+                member: "r1",
+                mode: "local",
+                version: "",
+                needsCredentials: false,
+                exposure: text,
+                diskDelay: DiskDelay(),
+                appliedIndex: 1,
+                lastIndex: 1,
+                leader: "r1",
+                epoch: 1
+            )
             let problem = try #require(status.problems("http://r1:7001").first)
             #expect(problem.text.contains(text) && problem.next.contains("--http-tokens"))
         }

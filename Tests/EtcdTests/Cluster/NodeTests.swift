@@ -4,6 +4,7 @@ import Glibc
 @testable import HoldfastNode
 import HoldfastPlatform
 import HoldfastServerAPI
+import HoldfastServerCore
 import HoldfastTesting
 import RegionFailover
 import TestSupport

@@ -3,6 +3,7 @@ import FoundationEssentials
 @testable import HoldfastNode
 import HoldfastPlatform
 import HoldfastServerAPI
+import HoldfastServerCore
 import TestSupport
 
 /// The HTTP receiver of a region, which refuses batches with the key `bad` until ``relent()`` is called.

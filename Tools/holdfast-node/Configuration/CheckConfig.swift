@@ -4,6 +4,7 @@ import Foundation
 import HoldfastCore
 import HoldfastPlatform
 import HoldfastServerAPI
+import HoldfastServerCore
 import HoldfastTextFormats
 
 /// The `check-config` subcommand, which reads a configuration file as a starting node would.

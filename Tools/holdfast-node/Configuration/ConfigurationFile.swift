@@ -3,6 +3,7 @@ import Dispatch
 import HoldfastCore
 import HoldfastPlatform
 import HoldfastServerAPI
+import HoldfastServerCore
 import HoldfastTextFormats
 import Logging
 

@@ -3,6 +3,7 @@ import ArgumentParser
 import HTTPTransport
 import HoldfastCore
 import HoldfastServerAPI
+import HoldfastServerCore
 import HoldfastTextFormats
 
 /// The options that say how the node reaches the regions.

@@ -1,6 +1,7 @@
 #if Server
 import HoldfastCore
 import HoldfastServerAPI
+import HoldfastServerCore
 import HoldfastTextFormats
 
 /// The receivers and the first deployment, from the command line and the configuration file.

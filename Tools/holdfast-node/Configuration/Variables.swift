@@ -2,6 +2,7 @@
 import HoldfastPlatform
 import HoldfastServerAPI
 import HoldfastTextFormats
+import HoldfastServerCore
 
 /// Expands the environment variables in a table of the configuration file, and remembers which ones it has used.
 struct Variables {

@@ -3,11 +3,12 @@ import EtcdLog
 import Foundation
 import HoldfastCore
 import HoldfastServerAPI
+import HoldfastServerCore
 import HoldfastTextFormats
 import RaftApply
 
 /// Gives the node's API access to the rest of its cluster: the replicated log in etcd, and the other replicas.
-struct ClusterOnEtcd: Cluster {
+struct ClusterOnEtcd: NodeCluster {
     let log: EtcdLog
     let snapshots: HTTPSnapshots
     let client: ReplicaClient

@@ -4,6 +4,7 @@ import Foundation
 import HTTPTransport
 import HoldfastPlatform
 import HoldfastServerAPI
+import HoldfastServerCore
 import HoldfastTextFormats
 import NIOCore
 import NIOSSL

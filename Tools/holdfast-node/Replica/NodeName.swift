@@ -2,6 +2,7 @@
 import EtcdLog
 import HoldfastCore
 import HoldfastServerAPI
+import HoldfastServerCore
 import Logging
 import RaftApply
 

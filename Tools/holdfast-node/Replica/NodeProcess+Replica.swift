@@ -5,6 +5,7 @@ import Foundation
 import HoldfastCore
 import HoldfastPlatform
 import HoldfastServerAPI
+import HoldfastServerCore
 import HoldfastTextFormats
 import HoldfastToolOptions
 import Logging
@@ -82,7 +83,7 @@ extension NodeProcess {
             log: log,
             name: name,
             address: endpoint.base,
-            receivers: deliveries.receivers,
+            receivers: receivers,
             pollIntervalMilliseconds: options.maintenanceMilliseconds
         )
         logger.notice(

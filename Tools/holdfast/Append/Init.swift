@@ -1,6 +1,7 @@
 import ArgumentParser
 import HoldfastCore
 import HoldfastPlatform
+import HoldfastTextFormats
 import HoldfastToolOptions
 
 /// The `--overflow` option: what happens to an append that would exceed a queue's limit.

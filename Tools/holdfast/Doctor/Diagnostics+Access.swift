@@ -1,6 +1,7 @@
 import FoundationEssentials
 import HoldfastCore
 import HoldfastPlatform
+import HoldfastTextFormats
 
 /// The path, owner, group and permission bits of one file of a store.
 private struct StoreFile {

@@ -1,4 +1,5 @@
 import HoldfastCore
+import HoldfastTextFormats
 
 extension Diagnostics {
     /// Compares the store's time with the machine's clock, and warns if they differ by more than a minute.

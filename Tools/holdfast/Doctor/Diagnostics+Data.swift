@@ -1,5 +1,6 @@
 import HoldfastCore
 import HoldfastStoreTools
+import HoldfastTextFormats
 
 extension Diagnostics {
     /// Verifies every checksum and counter, in a snapshot if the store is in use.

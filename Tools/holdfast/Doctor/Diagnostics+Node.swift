@@ -5,7 +5,7 @@ extension Diagnostics {
     /// The problems that ``checkContents()`` finds in the stored state, and explains with the tool's own commands.
     private static let storedProblems: Set<ProblemKind> = [
         .awaitsPrimary, .silent, .awaitsReadmission, .paused, .nearLimit, .deadLetters, .needsResync, .database,
-        .rowsDiffer, .primaryBlocked,
+        .rowsDiffer, .primaryBlocked, .backlog,
     ]
 
     /// The problems with which a node accepts no appends, and their exit codes; all others are warnings.

@@ -1,17 +1,18 @@
 import HoldfastCore
 import HoldfastPlatform
+import HoldfastTextFormats
 
 extension Diagnostics {
     /// How long to observe the queues of a store that is in use, to see whether entries leave them.
     private static let watchMilliseconds: Int64 = 1000
 
-    mutating func examineRegions(_ state: StoreState, _ reader: StoreReader) {
+    mutating func examineRegions(_ state: StoreState, _ health: Health, _ reader: StoreReader) {
         let standing = stalledRegions(state, reader)
         let stored = state.failures.mapValues { "\($0.text) (at \($0.at.text))" }
         let errors = StoreLocation(store).sendErrors().merging(stored) { live, _ in live }
         let blockage = BlockedPrimary(state, in: store)
         let longest = isDiskFull ? state.queues.max { $0.storedBytes < $1.storedBytes } : nil
-        if state.machine.leases.awaitsPrimary, state.wal == nil {
+        if health.needsPrimaryNamed {
             let action = advice("region clear-resync", "--region REGION", state)
             addFinding(
                 state.superblock.backedUp == nil ? .fail : .warn,
@@ -20,10 +21,10 @@ extension Diagnostics {
                 action: action
             )
         }
-        checkBacklog(state, reader)
+        checkBacklog(health)
         for (status, queue) in state.regions {
             let before = results.count
-            var health = Health.Region(status, queue, now: state.now)
+            guard var health = health.regions.first(where: { $0.region == queue.region }) else { continue }
             if errors[queue.region] != nil && !queue.isPaused || standing.contains(queue.region) {
                 health.isFailing = true
             }
@@ -88,16 +89,13 @@ extension Diagnostics {
         )
     }
 
-    private mutating func checkBacklog(_ state: StoreState, _ reader: StoreReader) {
-        let backlog = try? reader.withSnapshot { (view) throws(HoldfastError) in try view.backlog(of: view.machine()) }
-        guard state.machine.leases.needsClosing, let backlog,
-            let primary = state.machine.regions.first(where: \.role.isActingPrimary)
-        else { return }
+    private mutating func checkBacklog(_ health: Health) {
+        guard let backlog = health.backlog else { return }
         addFinding(
             .warn,
             check: "primary",
             message: FailoverMachine.backlogText(backlog),
-            action: FailoverMachine.backlogAdvice(of: "\(primary.region)", store: shellQuoted(store))
+            action: FailoverMachine.backlogAdvice(of: "\(health.actingPrimary)", store: shellQuoted(store))
         )
     }
 

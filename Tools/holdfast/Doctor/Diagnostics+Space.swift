@@ -1,5 +1,6 @@
 import HoldfastCore
 import HoldfastPlatform
+import HoldfastTextFormats
 
 extension Diagnostics {
     /// Advises a compaction if the data file has many free pages that the store will not return by itself.

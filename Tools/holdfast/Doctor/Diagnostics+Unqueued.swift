@@ -1,4 +1,5 @@
 import HoldfastCore
+import HoldfastTextFormats
 import RaftApply
 
 extension Diagnostics {

@@ -1,6 +1,7 @@
 import HoldfastCore
 import HoldfastLMDB
 import HoldfastPlatform
+import HoldfastTextFormats
 import HoldfastToolOptions
 import HoldfastZstd
 
@@ -182,11 +183,8 @@ struct Diagnostics {
         }
     }
 
-    private mutating func checkLimits(_ state: StoreState, _ reader: StoreReader) throws(HoldfastError) {
-        let (limits, letters) = try reader.withSnapshot { (view) throws(HoldfastError) in
-            (try view.totalLimits(), try? view.excessiveDeadLetters())
-        }
-        for (_, text) in letters?.sorted(by: { $0.key < $1.key }) ?? [] {
+    private mutating func checkLimits(_ health: Health) {
+        for text in health.regions.compactMap(\.deadLetterSpace) {
             addFinding(
                 .warn,
                 check: ProblemKind.deadLetterSpace.rawValue,
@@ -194,7 +192,7 @@ struct Diagnostics {
                 action: "Retry or drop them with 'holdfast dlq'."
             )
         }
-        guard let use = limits.pressure(on: state.queues), use >= ProblemKind.limitUseMax else { return }
+        guard let use = health.totalPressure, use >= ProblemKind.limitUseMax else { return }
         addFinding(
             .warn,
             check: ProblemKind.totalLimit.rawValue,
@@ -212,7 +210,10 @@ struct Diagnostics {
             let found = place.isRemote ? "The node can read it" : "Both meta pages are valid, and the file is complete"
             addFinding(.ok, check: "data file", message: "\(found) (\(bytesText(size))).")
             checkUnqueued(try reader.superblock().unqueued, try? reader.state())
-            let state = try reader.state()
+            let (state, health) = try reader.withSnapshot { (view) throws(HoldfastError) in
+                let state = try StoreState(view)
+                return (state, try Health(view, state.machine, now: state.now))
+            }
             let superblock = state.superblock
             addFinding(
                 .ok,
@@ -243,9 +244,9 @@ struct Diagnostics {
             if superblock.backedUp == nil { checkFreePages(reader, fileBytes: UInt64(size)) }
             if !place.isRemote, superblock.backedUp == nil, PlugSnapshot.opened == nil { checkCopyOnWrite() }
             if !place.isRemote { checkClock(state) }
-            if !place.isRemote { try checkLimits(state, reader) }
+            if !place.isRemote { checkLimits(health) }
             if !place.isRemote, !superblock.isIncomplete { checkData(reader) }
-            examineRegions(state, reader)
+            examineRegions(state, health, reader)
         } catch {
             let failure = Failure(error)
             addFinding(

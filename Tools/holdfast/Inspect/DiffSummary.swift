@@ -1,5 +1,6 @@
 import HoldfastCore
 import HoldfastStoreTools
+import HoldfastTextFormats
 
 /// The differences between two stores, summed up by region and kind.
 struct DiffSummary {

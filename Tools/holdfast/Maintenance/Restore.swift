@@ -2,6 +2,7 @@ import ArgumentParser
 import HoldfastCore
 import HoldfastPlatform
 import HoldfastStoreTools
+import HoldfastTextFormats
 
 struct Restore: ParsableCommand, Interruptible {
     static let configuration = CommandConfiguration(

@@ -1,5 +1,6 @@
 import ArgumentParser
 import HoldfastCore
+import HoldfastTextFormats
 
 extension Region {
     struct Status: ParsableCommand {

@@ -1,4 +1,5 @@
 import HoldfastCore
+import HoldfastTextFormats
 
 /// A primary that sends heartbeats, but has confirmed no writes for long enough to be a problem.
 struct BlockedPrimary {

@@ -1,6 +1,7 @@
 import ArgumentParser
 import HoldfastCore
 import HoldfastPlatform
+import HoldfastTextFormats
 import HoldfastToolOptions
 
 extension Replication {

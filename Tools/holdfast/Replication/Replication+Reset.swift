@@ -1,5 +1,6 @@
 import ArgumentParser
 import HoldfastCore
+import HoldfastTextFormats
 
 extension Replication {
     struct Reset: AsyncParsableCommand {

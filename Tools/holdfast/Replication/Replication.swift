@@ -1,5 +1,6 @@
 import ArgumentParser
 import HoldfastCore
+import HoldfastTextFormats
 
 struct Replication: ParsableCommand {
     static let configuration = CommandConfiguration(

@@ -37,6 +37,10 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
         package var lacksAddress = false
         /// How the region's rows differ, as the rest of a sentence that begins with "Its rows"; nil if they do not.
         package var rowDifference: String?
+        /// What is wrong with the region's database, as the rest of a sentence that begins with "Its database".
+        package var databaseFinding: String?
+        /// A sentence that says that the dead letters exceed a limit; nil if they do not.
+        package var deadLetterSpace: String?
 
         /// A short description of each of the region's problems.
         public var concerns: [String] {
@@ -82,6 +86,11 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
     package var skippedSuccessors: [RegionID] = []
     /// How many writes from before its promotion keep the primary from getting a lease.
     package var backlog: UInt64?
+    /// How close the total limit is to rejecting a queue's writes, which it does at 1; it can be far above `totalUse`.
+    package var totalPressure: Double?
+    package var hasWAL = false
+    /// Whether the store has gone back, so that an operator must name the primary; a write-ahead log finds it itself.
+    package var needsPrimaryNamed = false
     package var outbox: OutboxStatus?
     var isShortOfTables = false
     package var hasIgnoredRestore = false
@@ -96,12 +105,7 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
     public var concerns: [String] {
         var concerns: [String] = []
         if let failure { concerns.append("store: \(failure.code)") }
-        if let tickFailure, failure == nil { concerns.append("the last tick failed: \(tickFailure.code)") }
         if let spaceRefusal { concerns.append("no space for appends: \(spaceRefusal.field ?? "disk")") }
-        if isShortOfTables { concerns.append("many regions were removed; restart to free their tables") }
-        if hasIgnoredRestore {
-            concerns.append("a restore of an older snapshot was ignored, so the regions may differ; roll back")
-        }
         if !awaitedRegions.isEmpty {
             concerns.append(
                 "the write-ahead log is waiting for \(awaitedRegions.map(\.rawValue).joined(separator: ", "))"
@@ -112,10 +116,21 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
             concerns.append("no automatic failover, because no heartbeats or lease requests arrive from \(names)")
         }
         if backlog != nil { concerns.append("the primary has not received the writes from before its promotion") }
-        if let failure = outbox?.lease.failure { concerns.append("no lease can be requested: \(failure)") }
-        if let totalUse, totalUse >= 0.8 {
-            concerns.append(totalUse >= 1 ? "at the limit of all queues" : "above 80 % of the limit of all queues")
+        if let totalPressure, totalPressure >= ProblemKind.limitUseMax {
+            concerns.append(totalPressure >= 1 ? "at the limit of all queues" : "above 80 % of the limit of all queues")
         }
+        return concerns + otherConcerns
+    }
+
+    /// The concerns for which a node's status has no field of its own.
+    package var otherConcerns: [String] {
+        var concerns: [String] = []
+        if let tickFailure, failure == nil { concerns.append("the last tick failed: \(tickFailure.code)") }
+        if isShortOfTables { concerns.append("many regions were removed; restart to free their tables") }
+        if hasIgnoredRestore {
+            concerns.append("a restore of an older snapshot was ignored, so the regions may differ; roll back")
+        }
+        if let failure = outbox?.lease.failure { concerns.append("no lease can be requested: \(failure)") }
         return concerns + unqueued.map(\.description)
     }
 
@@ -148,15 +163,8 @@ extension RegionFailoverController {
     /// This never throws: if the store cannot be read, ``Health/failure`` has the error. It also updates the gauges of
     /// the regions' states. ``run()`` calls it before each tick.
     public func health() async -> Health {
-        let machine = failover.committed
-        var health = await Health(store, machine, consumers, gauges, now: now)
+        var health = await Health(LocalQueues(self), failover.committed, gauges)
         health.tickFailure = tickFailure
-        health.backlog = await store.backlogBeforeLease(machine, leases)
-        health.skippedSuccessors = await store.skippedSuccessors(
-            machine,
-            leaseRequestAges: leases.requestAges,
-            now: now
-        )
         return health
     }
 }
@@ -165,39 +173,58 @@ extension Health {
     /// The report of a replica that has no deployment.
     package init(failure: HoldfastError) { self.init(failure: failure, epoch: 0, actingPrimary: "none", regions: []) }
 
-    /// Builds the report from the store's queue statistics, the regions' states in `machine`, and the status of the
-    /// replays in `consumers`, and updates the regions' `gauges`.
-    package init(
-        _ store: ReplayStore,
-        _ machine: FailoverMachine,
-        _ consumers: ConsumerRegistry,
-        _ gauges: StoreGauges,
-        now: Timestamp
-    ) async {
-        self.init(epoch: machine.epoch, actingPrimary: machine.actingPrimary, regions: [])
-        do throws(HoldfastError) {
-            try store.checkUsable()
-            spaceRefusal = store.spaceRefusal
-            isShortOfTables = store.isShortOfTables
-            let queues = try await store.statistics()
-            totalUse = try await store.totalLimits().use(of: queues)
-            let (wal, comparison, unqueued) = try await store.read { (view) throws(HoldfastError) in
-                (try view.wal(), try view.superblock.comparisonReport(), view.superblock.unqueued)
+    /// Diagnoses what one commit of a store shows, which is all that the tool can see without a running service.
+    package init(_ view: borrowing StoreView, _ machine: FailoverMachine.Snapshot, now: Timestamp) throws(HoldfastError)
+    {
+        let primary = machine.regions.first(where: \.role.isActingPrimary)?.region
+        self.init(epoch: machine.epoch, actingPrimary: primary ?? "none", regions: [])
+        let (queues, limits) = (try view.queueStatistics(), try view.totalLimits())
+        let (wal, comparison) = (try view.wal(), try view.superblock.comparisonReport())
+        (totalUse, totalPressure) = (limits.use(of: queues), limits.pressure(on: queues))
+        (hasWAL, unqueued) = (wal != nil, view.superblock.unqueued)
+        awaitedRegions = wal?.awaited(among: queues.map(\.region)) ?? []
+        needsPrimaryNamed = machine.leases.awaitsPrimary && wal == nil
+        backlog = machine.leases.needsClosing ? try view.backlog(of: machine) : nil
+        // A damaged dead letter must not take the whole report with it.
+        let letters = try? view.excessiveDeadLetters()
+        for queue in queues {
+            guard let status = machine.regions.first(where: { $0.region == queue.region }) else { continue }
+            var region = Region(status, queue, now: now)
+            (region.rowDifference, region.deadLetterSpace) = (
+                comparison.diagnosis(of: queue.region), letters?[queue.region]
+            )
+            if queue.needsResync || awaitedRegions.contains(queue.region) {
+                region.databaseFinding = wal?.diagnosis(of: queue.region)
             }
-            self.unqueued = unqueued
-            gauges.report(unqueued)
-            awaitedRegions = wal?.awaited(among: queues.map(\.region)) ?? []
-            for queue in queues {
-                guard let status = machine.statuses.first(where: { $0.region == queue.region }) else { continue }
-                var region = Region(status, queue, now: now)
-                if consumers.status(of: queue.region)?.failures ?? 0 > 0 { region.isFailing = true }
-                region.blockedMilliseconds = consumers.blockedMilliseconds(of: queue.region)
-                region.rowDifference = comparison.diagnosis(of: queue.region)
-                gauges.report(status, rowsDiffer: wal == nil ? nil : region.rowDifference != nil)
-                regions.append(region)
+            regions.append(region)
+        }
+    }
+
+    /// Adds what only the process that has the store open knows, and updates the regions' `gauges`.
+    package init(_ target: any ControlTarget, _ machine: FailoverMachine, _ gauges: StoreGauges) async {
+        let (store, now) = (target.store, target.now)
+        do throws(HoldfastError) {
+            self = try await target.read { (view) throws(HoldfastError) in try Health(view, machine.snapshot, now: now)
             }
         } catch {
-            failure = error
+            self.init(failure: error, epoch: machine.epoch, actingPrimary: machine.actingPrimary, regions: [])
+            return
+        }
+        (spaceRefusal, isShortOfTables, outbox) = (store.spaceRefusal, store.isShortOfTables, target.outbox)
+        // A keeper can ask for a lease that ignores the backlog.
+        if target.leases.isGranted { backlog = nil }
+        if machine.needsAutomaticFailover, let choice = try? await target.automaticChoice(machine),
+            choice.successors.isEmpty
+        {
+            skippedSuccessors = choice.skipped
+        }
+        gauges.report(unqueued)
+        for (index, region) in regions.enumerated() {
+            let replay = target.consumers.status(of: region.region)
+            if replay?.failures ?? 0 > 0 { regions[index].isFailing = true }
+            regions[index].blockedMilliseconds = replay?.blockedMilliseconds
+            guard let status = try? machine.status(of: region.region) else { continue }
+            gauges.report(status, rowsDiffer: hasWAL ? region.rowDifference != nil : nil)
         }
     }
 }

@@ -61,7 +61,7 @@ extension Health.Region {
             case .needsResync: needsResync
             case .deadLetters: deadLetters > 0
             case .paused: isPaused
-            case .nearLimit: limitUse ?? 0 >= 0.8
+            case .nearLimit: limitUse ?? 0 >= ProblemKind.limitUseMax
             case .silent: state == .failed || state == .suspect
             case .awaitsReadmission: role.awaitsReadmission(state)
             case .sendsFail: isWaiting && isFailing && !lacksAddress

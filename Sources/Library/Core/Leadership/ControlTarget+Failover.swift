@@ -65,7 +65,8 @@ extension ControlTarget {
     package func automaticChoice(_ machine: FailoverMachine) async throws(HoldfastError)
         -> FailoverMachine.AutomaticChoice
     {
-        try await store.automaticChoice(machine, leaseRequestAges: leaseRequestAges, now: now)
+        let pending = try await store.read { [now] (view) throws(HoldfastError) in try view.summaries(at: now) }
+        return machine.automaticChoice(pending: pending, leaseRequestAges: leaseRequestAges, now: now)
     }
 
     /// What the pending failover in `machine` waits for, if it promotes `successor`, or else the best region.
@@ -97,25 +98,5 @@ extension ControlTarget {
             try await !store.read({ $0.superblock.hasWAL })
         else { return (queues, nil) }
         return (queues, queue)
-    }
-}
-
-extension ReplayStore {
-    fileprivate func automaticChoice(_ machine: FailoverMachine, leaseRequestAges: [RegionID: Int64], now: Timestamp)
-        async throws(HoldfastError) -> FailoverMachine.AutomaticChoice
-    {
-        let pending = try await read { (view) throws(HoldfastError) in try view.summaries(at: now) }
-        return machine.automaticChoice(pending: pending, leaseRequestAges: leaseRequestAges, now: now)
-    }
-
-    /// The regions that alone could replace the suspect primary, if an automatic failover skips them all.
-    package func skippedSuccessors(_ machine: FailoverMachine, leaseRequestAges: [RegionID: Int64], now: Timestamp)
-        async
-        -> [RegionID]
-    {
-        guard machine.needsAutomaticFailover,
-            let choice = try? await automaticChoice(machine, leaseRequestAges: leaseRequestAges, now: now)
-        else { return [] }
-        return choice.successors.isEmpty ? choice.skipped : []
     }
 }

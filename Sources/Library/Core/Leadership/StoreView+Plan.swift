@@ -81,14 +81,6 @@ extension StoreView {
     }
 }
 
-extension ReplayStore {
-    /// The backlog of the primary in `machine`; nil if it has none, uses no leases, or holds one despite it.
-    package func backlogBeforeLease(_ machine: FailoverMachine, _ leases: LeaseTracker) async -> UInt64? {
-        guard machine.leases.needsClosing, !leases.isGranted else { return nil }
-        return try? await read { (view) throws(HoldfastError) in try view.backlog(of: machine.snapshot) }
-    }
-}
-
 extension FailoverMachine {
     /// Tells an operator why a failover has not promoted a region yet.
     package static let pendingFailoverText =

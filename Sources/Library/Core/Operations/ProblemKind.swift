@@ -10,6 +10,8 @@ package enum ProblemKind: String, CaseIterable, Sendable {
     case noDeployment, declaration, awaitsPrimary, backlog, totalLimit
     // The node.
     case starting, storeUnusable, diskFull, diskLow, diskStalled, exposed, credentials, configuration, certificate
+    /// Any other concern of the store's ``Health``.
+    case store
     // A region.
     case silent, awaitsReadmission, paused, noAddress, sendsFail, nearLimit, deadLetters, deadLetterSpace, needsResync
     // A region's database, under write-ahead replication.

@@ -10,6 +10,7 @@ package final class ConsumerRegistry: Sendable {
     }
 
     private let statuses = Lock<[RegionID: Lock<ReplayStatus>]>([:])
+    private let failures = Lock<[RegionID: [FailedSend.Reason: UInt64]]>([:])
     fileprivate let uses = Lock<Set<Use>>([])
 
     /// Connects the replays for the comparison of rows.
@@ -18,10 +19,16 @@ package final class ConsumerRegistry: Sendable {
     package init() {}
 
     /// The status of the replay that sends to a region; nil if none does.
-    func status(of region: RegionID) -> ReplayStatus? { statuses.withLock { $0[region] }?.withLock { $0 } }
+    package func status(of region: RegionID) -> ReplayStatus? { statuses.withLock { $0[region] }?.withLock { $0 } }
 
-    /// For how long the primary has confirmed no writes; nil unless it is blocked, and this process delivers to it.
-    package func blockedMilliseconds(of region: RegionID) -> Int64? { status(of: region)?.blockedMilliseconds }
+    /// The number of this process's failed sends to a region, including those of replays that have ended.
+    package func failedSends(to region: RegionID) -> [FailedSend.Reason: UInt64] {
+        failures.withLock { $0[region] ?? [:] }
+    }
+
+    func countFailedSend(to region: RegionID, _ reason: FailedSend.Reason) {
+        failures.withLock { $0[region, default: [:]][reason, default: 0] += 1 }
+    }
 
     /// Registers the status of the replay to a region, so that health reports can read it; nil unregisters it.
     func register(_ status: Lock<ReplayStatus>?, of region: RegionID) { statuses.withLock { $0[region] = status } }

@@ -123,6 +123,7 @@ extension ReplayLoop {
                 let features = try await target.send(flight.batch, flight.sent.options)
                 flight.result.features.withLock { $0 = features }
             }
+            replay.record(outcome, of: flight.batch)
             let milliseconds = replay.elapsed - flight.started
             let attempt = ReplaySend.Attempt(outcome: outcome, started: flight.started, milliseconds: milliseconds)
             flight.result.attempt.withLock { $0 = attempt }

@@ -15,6 +15,7 @@ extension ReplayLoop {
         let outcome = await queues.withStoreReleased(.send(hasFailed: pace.failures > 0)) {
             await replay.send.run(batch, timeout: timeout, interruption, body)
         }
+        replay.record(outcome, of: batch)
         return ReplaySend.Attempt(outcome: outcome, started: started, milliseconds: elapsed - started)
     }
 

@@ -126,11 +126,13 @@ struct ReplaySend: Sendable {
 
 extension RegionUnavailable {
     /// The error for a send that was cancelled at its timeout.
-    package static func timeout(milliseconds: Int64, sending batch: ReplayBatch?) -> Self {
+    fileprivate static func timeout(milliseconds: Int64, sending batch: ReplayBatch?) -> Self {
         let advice = batch?.largeWriteNote.map {
             ". \($0); if the link is too slow for that, raise 'region replay --timeout' (timeoutMs)"
         }
-        return Self(own: "no response within \(milliseconds) ms" + (advice ?? ""))
+        var error = Self(own: "no response within \(milliseconds) ms" + (advice ?? ""))
+        error.isTimeout = true
+        return error
     }
 }
 

@@ -56,6 +56,8 @@ public struct RegionUnavailable: Error, Sendable, Hashable, CustomStringConverti
     package var mayBeLimit = false
     /// The status of the response to a lease request, by which its failures are told apart.
     package var status: Int?
+    /// Whether the replay has cancelled the send at its timeout.
+    var isTimeout = false
     package var summary: String?
 
     /// Whether the region may have refused the request because of its load.
@@ -106,7 +108,9 @@ public struct ReplayStatus: Sendable, Hashable {
     /// The number of entries that this service has sent again.
     public var redeliveries: UInt64 = 0
     /// See ``Health/Region/blockedMilliseconds``.
-    var blockedMilliseconds: Int64?
+    package var blockedMilliseconds: Int64?
+    /// The last failed send of a batch; nil after a successful one.
+    package var lastFailure: FailedSend?
 }
 
 /// Delivers the entries of each queue to its region, in order and at least once.

@@ -1,5 +1,6 @@
 internal import HoldfastCore
 internal import HoldfastPlatform
+internal import HoldfastServerCore
 internal import HoldfastTextFormats
 internal import RaftApply
 

@@ -1,4 +1,5 @@
 internal import HoldfastCore
+internal import HoldfastServerCore
 internal import HoldfastTextFormats
 internal import RaftApply
 
@@ -39,11 +40,12 @@ enum StatusPage {
 extension NodeAPI {
     /// Builds the response to `/overview`: the status, its problems, and the last hour of each queue's statistics.
     func overview() async throws -> JSON {
-        let (status, facts) = try await status()
-        let problems = try ClusterStatus(status).problems(facts.server.address)
+        let (status, facts) = try await reporter.status()
+        let problems = status.problems(facts.server.address)
         let now = history.sample(facts.view.queues, at: backend.time)
         return .object([
-            ("status", status), ("problems", .array(problems.map(\.json))), ("history", history.json(and: now)),
+            ("status", try JSON(encoding: status)), ("problems", .array(problems.map(\.json))),
+            ("history", history.json(and: now)),
         ])
     }
 }

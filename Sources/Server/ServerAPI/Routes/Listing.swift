@@ -1,5 +1,6 @@
 internal import HoldfastCore
 private import HoldfastPlatform
+internal import HoldfastServerCore
 internal import HoldfastTextFormats
 
 /// The rows of a response that lists entries or dead letters.

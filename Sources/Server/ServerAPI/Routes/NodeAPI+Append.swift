@@ -1,5 +1,6 @@
 internal import HTTPTransport
 internal import HoldfastCore
+internal import HoldfastServerCore
 internal import HoldfastTextFormats
 
 // The handler of `/append`. `NodeAPI.respond(to:)` explains why its helpers are not inlined.

@@ -1,4 +1,5 @@
 internal import HoldfastCore
+internal import HoldfastServerCore
 internal import HoldfastTextFormats
 internal import RaftApply
 
@@ -51,7 +52,7 @@ extension Route {
             returns: .empty
         ) { api, request in
             let backend = try await api.replica(for: request)
-            try await backend.cluster.publishSnapshot(of: backend.replica)
+            try await backend.peers?.publishSnapshot(of: backend.replica)
             return APIResponse(status: 204)
         },
         .get(
@@ -65,8 +66,8 @@ extension Route {
             guard !name.isEmpty, !name.contains("/"), !name.hasPrefix(".") else {
                 throw BadRequest("'\(name)' is not the name of a snapshot.")
             }
-            let path = try api.backend.requireReplica(for: request).cluster.path(ofSnapshot: name)
-            guard let response = try? APIResponse.file(at: path) else {
+            let path = try api.backend.requireReplica(for: request).peers?.path(ofSnapshot: name)
+            guard let path, let response = try? APIResponse.file(at: path) else {
                 throw BadRequest("This replica has no snapshot '\(name)'.", 404, "notFound")
             }
             return response
@@ -74,6 +75,19 @@ extension Route {
     ]
 
     private static let digest: Schema = ["member": .text, "index": .count, "digest": .text]
+}
+
+extension Backend {
+    fileprivate func requireReplica(for request: APIRequest) throws -> ReplicaBackend {
+        guard let replicated else {
+            throw BadRequest(
+                "\(request.path) is only for replicas, and this node has a local store.",
+                409,
+                "notReplicated"
+            )
+        }
+        return replicated
+    }
 }
 
 extension NodeAPI {

@@ -1,4 +1,5 @@
 internal import HoldfastCore
+internal import HoldfastServerCore
 internal import HoldfastTextFormats
 private import Logging
 

@@ -1,4 +1,5 @@
 internal import HoldfastCore
+internal import HoldfastServerCore
 internal import HoldfastTextFormats
 internal import RaftApply
 
@@ -48,7 +49,7 @@ extension Route {
                 parameters: [],
                 returns: .json(statusSchema)
             ) { api, _ in
-                .json(try await api.status().json)
+                .json(try JSON(encoding: try await api.reporter.status().status))
             },
             .get(
                 "/overview",
@@ -69,7 +70,7 @@ extension Route {
                 returns: .json(.list(delivery))
             ) { api, _ in
                 let queues = api.backend.isSending ? try await api.backend.view(.local).queues : []
-                return .json(api.deliveries.json(queues, registry: api.backend.target?.consumers))
+                return .json(try JSON(encoding: api.reporter.deliveries(queues)))
             },
             .get(
                 "/metrics",
@@ -78,7 +79,9 @@ extension Route {
                 parameters: nil,
                 returns: .other(type: "text/plain")
             ) { api, request in
-                .text(try await api.metrics(namesRows: request.access != .probePort))
+                var exposition = try await api.reporter.metrics(namesRows: request.access != .probePort)
+                api.requests.add(to: &exposition)
+                return .text(exposition.text)
             },
             .get(
                 "/openapi.json",
@@ -98,7 +101,7 @@ extension Route {
     private static let regionStatus: Schema =
         .queue + [
             "oldestMs": .integer, "needsResync": .flag, "pauseReason": .text, "replay": .replaySettings,
-            "hasAddress?": .flag,
+            "hasAddress?": .flag, "attempts?": .count,
             "delivery?": delivery, "limitUse?": .number, "deadLetterSpace?": .text,
         ]
     private static let diskDelay: Schema = [
@@ -129,6 +132,6 @@ extension Route {
         "regions": .list(regionStatus), "needsCredentials": .flag, "exposure?": .text, "credentialsProblem?": .text,
         "configurationProblem?": .text, "certificates": .list(["path": .text, "validMs": .integer]),
         "declarationProblem?": .text, "totalLimitUse?": .number, "refusal?": ["code": .text, "message": .text],
-        "commandVersion?": .count, "notices?": .list(.text),
+        "commandVersion?": .count, "notices?": .list(.text), "concerns?": .list(.text),
     ]
 }

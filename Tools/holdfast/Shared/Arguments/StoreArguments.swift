@@ -1,6 +1,7 @@
 import ArgumentParser
 import HoldfastCore
 import HoldfastPlatform
+import HoldfastTextFormats
 import HoldfastToolOptions
 
 /// The store argument and `--wait`, for subcommands that change a store or need exclusive access to it.

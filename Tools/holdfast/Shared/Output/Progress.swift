@@ -1,5 +1,6 @@
 import HoldfastPlatform
 import HoldfastStoreTools
+import HoldfastTextFormats
 
 /// A progress line on standard error, shown only on a terminal and after the first second.
 struct Progress {

@@ -1,5 +1,3 @@
-import FoundationEssentials
-import HoldfastCore
 import HoldfastTextFormats
 
 struct Column {
@@ -142,65 +140,4 @@ final class ListPrinter {
         try Format.table.print(zip(columns, cells).map { Field(text: $0.title, $1) })
         try output.line("")
     }
-}
-
-extension ClosedRange<UInt64> {
-    /// The first and last position, as fields of a JSON object.
-    var members: [(String, JSON)] { [("first", lowerBound.json), ("last", upperBound.json)] }
-
-    /// The range of positions as text, such as "3-7", or "3" for a single position.
-    var text: String { lowerBound == upperBound ? "\(lowerBound)" : "\(lowerBound)-\(upperBound)" }
-}
-
-extension [ClosedRange<UInt64>] {
-    /// Adds a position above all existing ones, extending the last range if it is adjacent or else starting a new
-    /// range.
-    mutating func extend(by position: UInt64) {
-        guard let last, last.upperBound + 1 == position else { return append(position...position) }
-        self[count - 1] = last.lowerBound...position
-    }
-}
-
-/// Ranges of positions as text for a user, at most `most` of them.
-func positionsText(_ ranges: [ClosedRange<UInt64>], most: Int) -> String {
-    ranges.prefix(most).map(\.text).joined(separator: ", ") + (ranges.count > most ? " and more" : "")
-}
-
-/// A number of bytes, as text for a user.
-func bytesText(_ count: UInt64) -> String {
-    let units = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"]
-    var (value, unit) = (Double(count), "B")
-    for larger in units where value >= 1024 { (value, unit) = (value / 1024, larger) }
-    return unit == "B" ? "\(count) B" : "\(decimal(value)) \(unit)"
-}
-
-/// A count with its noun, such as "2 writes"; `many` is the plural, and defaults to `one` followed by an "s".
-func counted(_ count: UInt64, _ one: String, _ many: String? = nil) -> String {
-    count == 1 ? "1 \(one)" : "\(count) \(many ?? one + "s")"
-}
-
-/// A number with one decimal place.
-func decimal(_ value: Double) -> String {
-    guard value.isFinite, value.magnitude < 1e15 else { return "\(value)" }
-    let tenths = Int64((value * 10).rounded())
-    return "\(tenths < 0 ? "-" : "")\(tenths.magnitude / 10).\(tenths.magnitude % 10)"
-}
-
-/// A duration, as text for a user.
-func durationText(_ milliseconds: Int64) -> String {
-    switch milliseconds {
-    case ..<1000: "\(milliseconds) ms"
-    case ..<60_000: "\(decimal(Double(milliseconds) / 1000)) s"
-    case ..<3_600_000: "\(milliseconds / 60_000) min \(milliseconds / 1000 % 60) s"
-    case ..<172_800_000: "\(milliseconds / 3_600_000) h \(milliseconds / 60_000 % 60) min"
-    default: "\(milliseconds / 86_400_000) d \(milliseconds / 3_600_000 % 24) h"
-    }
-}
-
-/// A time as text for a user: UTC, to the second.
-func timeText(_ time: Timestamp) -> String {
-    // The formatter supports the years 1 to 9999; other times are printed as milliseconds.
-    let range: ClosedRange<Int64> = -62_135_596_800_000...253_402_300_799_999
-    guard range.contains(time.milliseconds) else { return "\(time.milliseconds) ms" }
-    return Date(timeIntervalSince1970: Double(time.milliseconds) / 1000).formatted(.iso8601)
 }

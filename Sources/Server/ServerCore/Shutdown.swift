@@ -1,6 +1,14 @@
 private import HoldfastCore
 private import HoldfastPlatform
 
+/// The recent requests of a node, from which its shutdown concludes whether more will come.
+package protocol Traffic {
+    /// The time since the last response, ignoring probes and scrapes; nil if there has been none.
+    var idleMilliseconds: Int64? { get }
+    /// Whether `/ready` has returned 200 within the last `milliseconds`.
+    func hasReportedReady(within milliseconds: Int64) -> Bool
+}
+
 /// The graceful shutdown of a node, which its parts observe and can delay.
 ///
 /// ``run(delayMilliseconds:watching:)`` steps through the phases. Only afterwards does the node cancel its tasks, which
@@ -37,7 +45,7 @@ package final class Shutdown: Sendable {
     /// Announces the shutdown, drains the node, and returns once no work delays it any more.
     ///
     /// `delayMilliseconds`: The longest time for which the node goes on serving while `requests` may still arrive.
-    package func run(delayMilliseconds: Int64, watching requests: RequestMetrics) async {
+    package func run(delayMilliseconds: Int64, watching requests: some Traffic) async {
         let drainsAt = System.elapsedMilliseconds + delayMilliseconds
         change { $0.phase = .announced }
         // A load balancer sends requests until enough of its checks have failed, even after a pause in the traffic. A
@@ -95,5 +103,24 @@ package final class Shutdown: Sendable {
             if condition(state.withLock { $0 }) { return }
             await changes.wait(for: nil, after: version)
         }
+    }
+}
+
+/// Runs `body`, cancels it once `trigger` has returned, and returns its result in either case.
+package func cancelling<Value: Sendable>(
+    _ body: @escaping @Sendable () async throws -> Value,
+    after trigger: @escaping @Sendable () async -> Void
+) async throws -> Value {
+    try await withThrowingTaskGroup(of: Value?.self) { group in
+        group.addTask { try await body() }
+        group.addTask {
+            await trigger()
+            return nil
+        }
+        while let result = try await group.next() {
+            group.cancelAll()
+            if let result { return result }
+        }
+        preconditionFailure("the body has neither returned nor thrown")
     }
 }

@@ -38,7 +38,7 @@ extension ClusterStatus {
             Problem(
                 .etcdMember,
                 text: """
-                    The etcd member \(server.endpoint) has not served \(member) for \(duration(server.failingMs)): \
+                    The etcd member \(server.endpoint) has not served \(member) for \(durationText(server.failingMs)): \
                     \(server.failure ?? "no response"). The replica uses the other members.
                     """,
                 next: "\(etcdctl) endpoint status -w table"
@@ -53,7 +53,7 @@ extension ClusterStatus {
         return Problem(
             .etcdMember,
             text: """
-                The disk of the etcd member \(server.endpoint) needs \(duration(sync)) for each sync. The replicas use a \
+                The disk of the etcd member \(server.endpoint) needs \(durationText(sync)) for each sync. The replicas use a \
                 faster member if there is one. All changes are slow if that member leads etcd, or a majority needs it.
                 """,
             advice: "check that disk; if the member is etcd's leader, run 'etcdctl move-leader'"
@@ -79,7 +79,7 @@ extension ClusterStatus {
         guard let fullest, let space = fullest.space, space.quotaUse >= Self.quotaUseMax else { return nil }
         let text = """
             The database of the etcd member \(fullest.endpoint) takes \(Int(min(space.quotaUse, 10) * 100)) % of its \
-            quota of \(size(space.quotaBytes)), and \(size(space.usedBytes)) are in use. At the quota, all changes fail.
+            quota of \(bytesText(space.quotaBytes)), and \(bytesText(space.usedBytes)) are in use. At the quota, all changes fail.
             """
         guard space.usedBytes > space.quotaBytes / 2 else {
             return Problem(.etcdQuota, text: text, next: "\(etcdctl) defrag")
@@ -127,8 +127,8 @@ extension ClusterStatus {
         let silence =
             !replica.isObserved
             ? "The state of replica \(replica.member) is unknown: it has not reported since \(member) started, and its "
-                + "last report is dated \(duration(replica.silentMs)) ago."
-            : "Replica \(replica.member) has not reported for \(duration(replica.silentMs))."
+                + "last report is dated \(durationText(replica.silentMs)) ago."
+            : "Replica \(replica.member) has not reported for \(durationText(replica.silentMs))."
         let effect = "The log grows until it is back or removed."
         if let obstacle = replica.contact?.obstacle {
             return Problem(
@@ -160,7 +160,7 @@ extension ClusterStatus {
         return Problem(
             .clock,
             text: """
-                The clock of replica \(replica.member) is \(duration(Int64(clamping: error.magnitude))) \
+                The clock of replica \(replica.member) is \(durationText(Int64(clamping: error.magnitude))) \
                 \(error > 0 ? "ahead of" : "behind") the others. The log's time follows the majority, so a second \
                 wrong clock could make writes expire early.
                 """,

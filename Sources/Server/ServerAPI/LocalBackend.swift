@@ -1,6 +1,7 @@
 private import FoundationEssentials
 package import HoldfastCore
 package import HoldfastPlatform
+package import HoldfastServerCore
 package import Logging
 package import RaftApply
 

@@ -5,12 +5,12 @@ package import RaftApply
 /// Produces the metrics of a plug with the code that produces those of a node.
 package enum PlugMetrics {
     /// The store must have been opened with `collectMetricsSeparately()`.
-    package static func source(_ controller: ReplicatedController, _ deliveries: Deliveries) -> MetricsSource {
+    package static func source(_ controller: ReplicatedController, _ receivers: Receivers) -> MetricsSource {
         let backend = ReplicaBackend(controller, PlugCluster(replica: controller.replica))
-        let api = NodeAPI(backend, deliveries) { ServerState(address: "", version: programVersion) }
+        let reporter = StatusReporter(backend, receivers) { ServerState(address: "", version: programVersion) }
         return { () async throws(HoldfastError) in
             do {
-                return try await api.metrics(namesRows: false)
+                return try await reporter.metrics(namesRows: false).text
             } catch let error as HoldfastError {
                 throw error
             } catch {
@@ -24,11 +24,6 @@ package enum PlugMetrics {
 /// What a plug knows about its cluster from the members' reports; a scrape adds no entry to the log.
 private struct PlugCluster: Cluster {
     let replica: Replica
-
-    private static let noAccess = HoldfastError(
-        code: .notFound,
-        message: "A plug has no access to the other members: its Raft engine connects them, and transfers snapshots."
-    )
 
     var place: (endpoints: [String], prefix: String) { ([], "") }
     var outage: (milliseconds: Int64, advice: String)? { nil }
@@ -48,11 +43,4 @@ private struct PlugCluster: Cluster {
     }
 
     func registration(of member: String) -> Registration? { nil }
-
-    // Only the routes and the background tasks of a node use the rest.
-
-    func monitorLog() {}
-    func get(_ url: String, within milliseconds: Int64) throws -> JSON { throw Self.noAccess }
-    func publishSnapshot(of replica: Replica) throws(HoldfastError) { throw Self.noAccess }
-    func path(ofSnapshot name: String) -> String { "" }
 }

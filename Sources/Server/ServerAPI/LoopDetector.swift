@@ -1,6 +1,7 @@
 internal import HTTPTransport
 internal import HoldfastCore
 private import HoldfastPlatform
+internal import HoldfastServerCore
 
 /// Refuses a delivery to `/append` whose writes would return to a queue that they have already passed through.
 ///

@@ -1,51 +1,41 @@
-internal import HoldfastCore
+package import HoldfastCore
 internal import HoldfastPlatform
 internal import HoldfastTextFormats
 private import Logging
-internal import RaftApply
+package import RaftApply
 private import Synchronization
 
 /// Everything in the status that comes from the node's files.
-struct StoreFacts: Sendable {
-    var view: ReplicaView
-    var server: ServerState
+package struct StoreFacts: Sendable {
+    package var view: ReplicaView
+    package var server: ServerState
     var refusal: HoldfastError?
     var space: (free: UInt64, total: UInt64)?
-    /// How close the total limit is to rejecting writes.
-    var totalLimitUse: Double?
-    /// For each region whose dead letters exceed a limit, a sentence that says so.
-    var excessiveDeadLetters: [RegionID: String] = [:]
-    var replaySettings: [RegionID: JSONFields] = [:]
-    /// The state of each region's database; empty without write-ahead replication.
-    var databases: [RegionID: JSONFields] = [:]
+    /// The diagnosis of the store; nil without a deployment.
+    var health: Health?
+    var replaySettings: [RegionID: ReplaySettings] = [:]
 
     fileprivate init(_ backend: any Backend, _ server: ServerState) async throws {
-        (view, self.server) = (try await backend.view(.local), server)
+        (view, self.server) = (ReplicaView(index: 0, machine: nil, queues: []), server)
         (refusal, space) = (await backend.refusal(), try? FileSystem.space(at: backend.path))
-        guard let store = backend.target?.store else { return }
-        totalLimitUse = try await store.totalLimits().pressure(on: view.queues)
-        let (wal, comparison) = try await store.read { (view) throws(HoldfastError) in
-            (try view.wal(), try view.superblock.comparisonReport())
+        guard let target = backend.target else { return }
+        try await backend.wait(for: .local)
+        // One read finds the regions and their settings, so that a region cannot be removed between the two.
+        let isReplica = target.isReplica
+        (view, replaySettings) = try await target.store.read { (view) throws(HoldfastError) in
+            let state = try ReplicaView(view, index: isReplica ? try view.appliedIndex() : 0)
+            var settings: [RegionID: ReplaySettings] = [:]
+            for queue in state.queues { settings[queue.region] = try view.replaySettings(queue.region) }
+            return (state, settings)
         }
-        // A damaged dead letter must not take the whole status with it.
-        excessiveDeadLetters =
-            (try? await store.read { (view) throws(HoldfastError) in try view.excessiveDeadLetters() }) ?? [:]
-        let awaited = wal?.awaited(among: view.queues.map(\.region)) ?? []
-        for queue in view.queues {
-            let (region, isAwaited) = (queue.region, awaited.contains(queue.region))
-            replaySettings[region] = try await store.replaySettings(for: region).members(region)
-            databases[region] = wal.map { wal -> JSONFields in
-                [
-                    "isAwaited": isAwaited, "finding": isAwaited || queue.needsResync ? wal.diagnosis(of: region) : nil,
-                    "rowDifference": comparison.diagnosis(of: region),
-                ]
-            }
-        }
+        guard view.machine != nil else { return }
+        health = try await target.health()
+        if let failure = health?.failure, health?.regions.isEmpty == true, refusal == nil { throw failure }
     }
 }
 
 /// Observes a node's store and its disk on behalf of the probes, the metrics and the status.
-final class StoreObserver: Sendable {
+package final class StoreObserver: Sendable {
     /// The timeout of a probe's read.
     ///
     /// HAProxy gives a check one second by default, and `/ready` also asks etcd.
@@ -78,19 +68,19 @@ final class StoreObserver: Sendable {
     }
 
     /// Why the store takes no changes: it has stopped, or its files were removed, renamed or replaced.
-    func storeFailure() async -> HoldfastError? {
+    package func storeFailure() async -> HoldfastError? {
         if let failure = backend.failure { return failure }
         return await defects.value() ?? nil
     }
 
     /// Why the store would reject an ordinary append to any queue; nil if it would not.
-    func appendRejection() async -> HoldfastError? {
+    package func appendRejection() async -> HoldfastError? {
         if let failure = backend.failure { return failure }
         return await refusals.value() ?? nil
     }
 
     /// The current facts, or the last known ones while the disk does not respond.
-    func facts() async throws -> StoreFacts {
+    package func facts() async throws -> StoreFacts {
         while true {
             if let facts = await allFacts.value() { return try facts.get() }
             // The node reads the facts as it starts, so there is nothing to fall back on only in its first moments.
@@ -103,12 +93,12 @@ final class StoreObserver: Sendable {
     /// They are not part of the facts, because they need a scan of the table `lost`.
     func metrics() async throws -> QueueMetrics? { try await queueMetrics.value()?.get() }
 
-    var delay: DiskDelay { backend.target?.store.disk.delay ?? DiskDelay() }
+    package var delay: DiskDelay { backend.target?.store.disk.delay ?? DiskDelay() }
 
     /// Throws if a change would only wait behind a transaction that does not finish.
     ///
     /// Each waiting request occupies a connection, so retrying clients would soon leave none for the probes.
-    func checkNotBlocked() throws(HoldfastError) {
+    package func checkNotBlocked() throws(HoldfastError) {
         guard isBlocked.load(ordering: .relaxed), let diagnosis = delay.diagnosis else { return }
         throw HoldfastError(code: .overloaded, message: "The disk \(diagnosis). Nothing was changed. Retry later.")
     }

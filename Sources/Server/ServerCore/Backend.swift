@@ -38,11 +38,11 @@ package protocol Backend: Sendable {
 
 extension Backend {
     /// The index of the last applied log entry; 0 for a local store.
-    var appliedIndex: UInt64 { replicated?.replica.stateMachine.applied.index ?? 0 }
+    package var appliedIndex: UInt64 { replicated?.replica.stateMachine.applied.index ?? 0 }
     /// Whether this node delivers the queues, which only a local node or the leader does.
-    var isSending: Bool { replicated?.replica.isLeading ?? true }
+    package var isSending: Bool { replicated?.replica.isLeading ?? true }
     /// The store's current time, against which the ages of queued entries are measured.
-    var time: Timestamp { replicated?.replica.stateMachine.time ?? target?.now ?? Timestamp(milliseconds: 0) }
+    package var time: Timestamp { replicated?.replica.stateMachine.time ?? target?.now ?? Timestamp(milliseconds: 0) }
 
     /// Why the store takes no changes: it has stopped, or its files were removed, renamed or replaced.
     var defect: HoldfastError? { failure ?? target?.store.files.missingFileError }
@@ -54,34 +54,30 @@ extension Backend {
         return nil
     }
 
-    func requireTarget() throws(HoldfastError) -> any ControlTarget {
+    package func requireTarget() throws(HoldfastError) -> any ControlTarget {
         guard let target else { throw .awaitsConfigure }
         return target
     }
 
     /// Waits until reads satisfy the consistency level, and returns the store.
-    func store(_ consistency: ReadConsistency = .linearizable) async throws(HoldfastError) -> ReplayStore {
+    package func store(_ consistency: ReadConsistency = .linearizable) async throws(HoldfastError) -> ReplayStore {
         try await wait(for: consistency)
         return try requireTarget().store
     }
 
     /// Returns the failover machine and the queues as of one commit; throws `notConfigured` without a deployment.
-    func deployment(_ consistency: ReadConsistency) async throws(HoldfastError) -> (
+    package func deployment(_ consistency: ReadConsistency) async throws(HoldfastError) -> (
         machine: FailoverMachine, view: ReplicaView
     ) {
         let view = try await view(consistency)
         guard let machine = view.machine else { throw .awaitsConfigure }
         return (machine, view)
     }
+}
 
-    func requireReplica(for request: APIRequest) throws -> ReplicaBackend {
-        guard let replicated else {
-            throw BadRequest(
-                "\(request.path) is only for replicas, and this node has a local store.",
-                409,
-                "notReplicated"
-            )
-        }
-        return replicated
-    }
+extension HoldfastError {
+    package static let awaitsConfigure = HoldfastError(
+        code: .notConfigured,
+        message: "There is no deployment yet. Create one with POST /configure."
+    )
 }

@@ -84,6 +84,11 @@ extension ClusterStatus {
                 )
             )
         }
+        for concern in concerns ?? [] {
+            problems.append(
+                Problem(.store, text: "The store of \(member) reports: \(concern).", advice: "see the log of \(member)")
+            )
+        }
         if let exposure {
             problems.append(
                 Problem(
@@ -121,7 +126,7 @@ extension ClusterStatus {
             )
         }
         for certificate in certificates where certificate.validMs < Self.renewalMilliseconds {
-            let when = certificate.validMs > 0 ? "expires in \(duration(certificate.validMs))" : "has expired"
+            let when = certificate.validMs > 0 ? "expires in \(durationText(certificate.validMs))" : "has expired"
             problems.append(
                 Problem(
                     .certificate,
@@ -138,7 +143,7 @@ extension ClusterStatus {
     // MARK: Regions
 
     private func problems(of region: Region, _ address: String) -> [Problem] {
-        let found = region.health?.problems ?? []
+        let found = region.problems
         func ifFound(_ problem: RegionProblem, _ text: (Region, String) -> Problem?) -> Problem? {
             found.contains(problem) ? text(region, address) : nil
         }
@@ -187,7 +192,7 @@ extension ClusterStatus {
                         + "If it works, and \(region.region) is down: POST /fail\(query)"
                 )
             }
-            guard configuration?.automaticFailover != true else {
+            guard !isFailoverAutomatic else {
                 return Problem(
                     .silent,
                     text: "\(silence), and no other region can be promoted. See what each region lacks:",
@@ -218,7 +223,7 @@ extension ClusterStatus {
         guard let age = region.delivery?.blockedMs else { return nil }
         return Problem(
             .primaryBlocked,
-            text: "The primary \(region.region) has been unable to confirm writes for \(duration(age)).",
+            text: "The primary \(region.region) has been unable to confirm writes for \(durationText(age)).",
             advice: "unless a migration is running, end the session that holds a lock in its database; see "
                 + "Documentation/Runbook.md#the-primary-is-blocked"
         )
@@ -233,7 +238,7 @@ extension ClusterStatus {
         let pending = region.entries > 0 ? "&maximumPending=\(most)" : ""
         let received =
             region.entries > 0
-            ? "\(region.queued("is", "are")) still queued for it, the oldest for \(duration(region.oldestMs))"
+            ? "\(region.queued("is", "are")) still queued for it, the oldest for \(durationText(region.oldestMs))"
             : "it has received everything"
         return Problem(
             .awaitsReadmission,
@@ -282,9 +287,13 @@ extension ClusterStatus {
 
     private func deliveryProblem(_ region: Region, _ address: String) -> Problem? {
         let query = "?region=\(region.region)"
-        guard let failure = region.delivery?.failure else { return nil }
         let queued = region.queued("queued", "queued")
-        guard failure.reason == "refused" else {
+        guard let failure = region.delivery?.failure else {
+            // Only the number of attempts is stored, so this is all that another replica or a new process knows.
+            let text = "\(region.region) has refused position \(region.head), with \(queued)."
+            return Problem(.sendsFail, text: text, next: "holdfast doctor \(shellQuoted(address))")
+        }
+        guard failure.reason == .refused else {
             return Problem(
                 .sendsFail,
                 text:
@@ -305,14 +314,14 @@ extension ClusterStatus {
                 .sendsFail,
                 text:
                     """
-                    \(region.region) cannot apply \(positionsText(failure)), with \(queued): \
+                    \(region.region) cannot apply \(failure.positionsText), with \(queued): \
                     \(failure.message). Delivery is retried until it succeeds.
                     """,
                 advice: "check the program and the database of \(region.region)"
             )
         }
         let refusal =
-            "\(region.region) refuses \(positionsText(failure))\(identity), with \(queued): \(failure.message)."
+            "\(region.region) refuses \(failure.positionsText)\(identity), with \(queued): \(failure.message)."
         guard region.region != actingPrimary || backlog == nil else {
             let advice = FailoverMachine.backlogAdvice(of: region.region, store: shellQuoted(address))
             return Problem(.sendsFail, text: refusal, advice: advice)
@@ -379,7 +388,7 @@ extension ClusterStatus.Disk {
         } else if reserve > 0, freeBytes <= reserve + reserve / 4 {
             effect =
                 """
-                It reserves \(size(reserve)) for a snapshot and for acknowledgements, and all replicas reject \
+                It reserves \(bytesText(reserve)) for a snapshot and for acknowledgements, and all replicas reject \
                 appends that would use this reserve.
                 """
         } else if freeBytes < totalBytes / 10 {
@@ -389,10 +398,10 @@ extension ClusterStatus.Disk {
         }
         return Problem(
             .diskLow,
-            text: "The disk of \(node) has \(size(freeBytes)) of \(size(totalBytes)) free. \(effect)",
+            text: "The disk of \(node) has \(bytesText(freeBytes)) of \(bytesText(totalBytes)) free. \(effect)",
             advice: """
                 free up space on that disk, or enlarge it. The store compacts itself once its queues and dead letters \
-                take less than \(size(CompactionTrigger.liveBytesMax)), if the disk has room for a copy of them. \
+                take less than \(bytesText(CompactionTrigger.liveBytesMax)), if the disk has room for a copy of them. \
                 With more data, stop the node and run 'holdfast compact' on its directory
                 """
         )
@@ -412,26 +421,19 @@ extension DiskDelay {
 }
 
 extension ClusterStatus.Region {
-    /// This region's status as a `Health.Region`, from which its problems are derived.
-    ///
-    /// The value is nil if a newer node has sent a role or state that this version does not know.
-    fileprivate var health: Health.Region? {
+    /// The region's problems by the rules of ``Health``; none if a newer node has sent an unknown role or state.
+    var problems: [RegionProblem] {
         guard let name = RegionID(utf8: region.utf8), let role = RegionRole(rawValue: role),
             let state = RegionState(rawValue: state)
-        else { return nil }
+        else { return [] }
         var health = Health.Region(name, role, state, entries: entries)
-        (health.deadLetters, health.needsResync, health.isPaused, health.limitUse) = (
-            dead, needsResync, isPaused, limitUse
-        )
-        (health.isFailing, health.lacksAddress) = (delivery?.failure != nil, hasAddress == false)
+        (health.deadLetters, health.needsResync, health.isPaused) = (dead, needsResync, isPaused)
+        (health.isFailing, health.lacksAddress) = (attempts != nil || delivery?.failure != nil, hasAddress == false)
+        (health.limitUse, health.rowDifference) = (limitUse, database?.rowDifference)
         health.blockedMilliseconds = delivery?.blockedMs
-        return health
+        return health.problems
     }
-}
 
-func shellQuoted(_ text: String) -> String { "'" + text.replacing("'", with: #"'\''"#) + "'" }
-
-extension ClusterStatus.Region {
     /// The number of queued writes, followed by the words that agree with it.
     fileprivate func queued(_ singular: String, _ plural: String) -> String {
         entries == 1 ? "1 write \(singular)" : "\(entries) writes \(plural)"

@@ -1,9 +1,7 @@
-internal import HoldfastTextFormats
-
 /// A member of etcd, as one replica sees it.
-package struct LogServer: Sendable, Decodable {
+package struct LogServer: Sendable, Codable {
     /// The size of the member's database.
-    package struct Space: Sendable, Decodable {
+    package struct Space: Sendable, Codable {
         var sizeBytes: UInt64
         /// The size without the pages that a defragmentation would release.
         var usedBytes: UInt64
@@ -27,17 +25,10 @@ package struct LogServer: Sendable, Decodable {
     var syncMs: Int64?
 
     /// What is said of etcd if the cause of a failure is not known.
-    static let silence = "etcd is not responding."
+    package static let silence = "etcd is not responding."
 
     package init(endpoint: String, failingMs: Int64, failure: String?, space: Space?, syncMs: Int64?) {
         (self.endpoint, self.failingMs, self.failure) = (endpoint, failingMs, failure)
         (self.space, self.syncMs) = (space, syncMs)
-    }
-
-    var members: JSONFields {
-        let space = space.map {
-            ["sizeBytes": $0.sizeBytes, "usedBytes": $0.usedBytes, "quotaBytes": $0.quotaBytes] as JSONFields
-        }
-        return ["endpoint": endpoint, "failingMs": failingMs, "failure": failure, "space": space, "syncMs": syncMs]
     }
 }

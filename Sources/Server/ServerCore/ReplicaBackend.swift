@@ -7,18 +7,16 @@ package import RaftApply
 /// The URL of a replica's HTTP API, and its ``Receivers/digests``, which earlier releases do not register.
 package typealias Registration = (address: String, receivers: [String: UInt32]?)
 
-/// A replica's access to the replicated log and to the other replicas.
+/// What a replica knows about the replicated log and the other replicas.
 package protocol Cluster: Sendable {
     /// The addresses of the etcd servers that store the replicated log, and the prefix of the log's keys in etcd.
     var place: (endpoints: [String], prefix: String) { get }
 
     /// For how long etcd has not served this replica, and why; nil if its last request has succeeded.
     var outage: (milliseconds: Int64, advice: String)? { get }
-    /// The state of each of etcd's members, as ``monitorLog()`` last found it.
+    /// The state of each of etcd's members, as it was last found.
     var logServers: [LogServer] { get }
 
-    /// Keeps ``logServers`` up to date until the task is cancelled.
-    func monitorLog() async
     /// The index of the log's last entry.
     func lastIndex() async throws(HoldfastError) -> UInt64
     /// The name of the leader; nil while there is none.
@@ -27,6 +25,12 @@ package protocol Cluster: Sendable {
     func registration(of member: String) async throws(HoldfastError) -> Registration?
     /// Throws if the log is not accepting writes.
     func checkWrites() async throws(HoldfastError)
+}
+
+/// The cluster of a node, which unlike a plug also reaches the log's servers and the other replicas itself.
+package protocol NodeCluster: Cluster {
+    /// Keeps ``Cluster/logServers`` up to date until the task is cancelled.
+    func monitorLog() async
     /// Sends a `GET` to another replica, and returns the body of its response, whatever the status.
     func get(_ url: String, within milliseconds: Int64) async throws -> JSON
     func publishSnapshot(of replica: Replica) async throws(HoldfastError)
@@ -36,15 +40,16 @@ package protocol Cluster: Sendable {
 
 /// A replica of a replicated controller.
 package struct ReplicaBackend: Backend {
-    let controller: ReplicatedController
-    let cluster: any Cluster
+    package let controller: ReplicatedController
+    package let cluster: any Cluster
     package let target: (any ControlTarget)?
 
     package init(_ controller: ReplicatedController, _ cluster: any Cluster) {
         (self.controller, self.cluster, target) = (controller, cluster, controller.target)
     }
 
-    var replica: Replica { controller.replica }
+    package var replica: Replica { controller.replica }
+    package var peers: (any NodeCluster)? { cluster as? any NodeCluster }
     package var name: String { replica.options.name }
     package var logger: Logger { replica.options.logger }
     package var path: String { replica.stateMachine.path }
@@ -82,7 +87,7 @@ package struct ReplicaBackend: Backend {
     }
 
     /// The reason why the log is rejecting writes; nil while it accepts them.
-    func writeFailure(within milliseconds: Int64) async -> String? {
+    package func writeFailure(within milliseconds: Int64) async -> String? {
         let failure = await withTimeout(milliseconds: milliseconds) { () -> String? in
             do throws(HoldfastError) {
                 try await cluster.checkWrites()
@@ -95,5 +100,5 @@ package struct ReplicaBackend: Backend {
     }
 
     /// The message for a failed request to the log: the known outage, or else that the log does not respond.
-    var logFailure: String { cluster.outage?.advice ?? LogServer.silence }
+    package var logFailure: String { cluster.outage?.advice ?? LogServer.silence }
 }

@@ -1,18 +1,17 @@
 private import FoundationEssentials
 internal import HoldfastPlatform
 internal import HoldfastTextFormats
-internal import RaftApply
 
 /// Asks the other replicas for their readiness at the addresses that they advertise.
 ///
 /// That finds an address from which no snapshot could be fetched before one is needed. It also explains why a replica
 /// has stopped reporting, which it cannot say through etcd.
 final class ReplicaContacts: Sendable {
-    struct Contact: Sendable {
+    struct Contact: Sendable, Codable {
         /// Why the last request got no response from the replica; nil if it got one.
         var failure: String?
         /// The number of consecutive failures during which the replica was reporting to etcd.
-        var failuresWhileRunning = 0
+        var failures = 0
         /// What the replica gives as the reason why it is not ready.
         var obstacle: String?
     }
@@ -25,13 +24,14 @@ final class ReplicaContacts: Sendable {
     var all: [String: Contact] { contacts.withLock { $0 } }
 
     /// Polls the other replicas until the task is cancelled.
-    func pollUntilCancelled(_ backend: ReplicaBackend) async throws {
+    func pollUntilCancelled(_ backend: ReplicaBackend, _ peers: any NodeCluster) async throws {
         while true {
             try await Task.sleep(for: .seconds(Self.intervalSeconds))
             guard let progress = await backend.progress(within: Self.timeoutMilliseconds) else { continue }
             let found = await withTaskGroup(of: (String, Contact?).self) { group in
-                for member in progress.members where member.report.member != backend.name {
-                    group.addTask { (member.report.member, await self.contact(member, backend.cluster)) }
+                for replica in progress.replicas where replica.member != backend.name {
+                    let isReporting = progress.reporting.contains(replica.member)
+                    group.addTask { (replica.member, await self.contact(replica, isReporting: isReporting, peers)) }
                 }
                 return await group.reduce(into: [String: Contact]()) { $0[$1.0] = $1.1 }
             }
@@ -39,9 +39,11 @@ final class ReplicaContacts: Sendable {
         }
     }
 
-    private func contact(_ member: ClusterProgress.Member, _ cluster: any Cluster) async -> Contact? {
-        guard let address = member.address, !isWildcard(url: address) else { return nil }
-        let name = member.report.member
+    private func contact(_ replica: ClusterStatus.Replica, isReporting: Bool, _ cluster: any NodeCluster) async
+        -> Contact?
+    {
+        guard let address = replica.address, !isWildcard(url: address) else { return nil }
+        let name = replica.member
         let failure: String
         do {
             let fields = try await cluster.get(address + "/ready", within: Self.timeoutMilliseconds).members
@@ -52,8 +54,8 @@ final class ReplicaContacts: Sendable {
         } catch {
             failure = "\(error)"
         }
-        let failures = member.isReporting ? (all[name]?.failuresWhileRunning ?? 0) + 1 : 0
-        return Contact(failure: failure, failuresWhileRunning: failures)
+        let failures = isReporting ? (all[name]?.failures ?? 0) + 1 : 0
+        return Contact(failure: failure, failures: failures)
     }
 }
 

@@ -1,9 +1,10 @@
 private import HoldfastCore
 private import HoldfastPlatform
+internal import HoldfastServerCore
 package import HoldfastTextFormats
 
 /// The number and the duration of a node's HTTP requests, by route and status.
-package final class RequestMetrics: Sendable {
+package final class RequestMetrics: Traffic, Sendable {
     /// The route under which a request is counted.
     ///
     /// All requests without a route share one label, so that clients cannot create new time series.
@@ -29,11 +30,9 @@ package final class RequestMetrics: Sendable {
 
     package init() {}
 
-    /// The time since the last response, ignoring probes and scrapes; nil if there has been none.
-    var idleMilliseconds: Int64? { state.withLock { $0.lastUsedAt }.map { System.elapsedMilliseconds - $0 } }
+    package var idleMilliseconds: Int64? { state.withLock { $0.lastUsedAt }.map { System.elapsedMilliseconds - $0 } }
 
-    /// Whether `/ready` has returned 200 within the last `milliseconds`.
-    func hasReportedReady(within milliseconds: Int64) -> Bool {
+    package func hasReportedReady(within milliseconds: Int64) -> Bool {
         state.withLock { $0.lastReadyAt }.map { System.elapsedMilliseconds - $0 < milliseconds } ?? false
     }
 

@@ -21,7 +21,7 @@ package struct Receiver: Sendable, Equatable {
     package var usesTLS: Bool { address.text.lowercased().hasPrefix("https") }
 
     /// Returns a sink whose requests carry the epoch of `target`, the node's name and the queues of `path`.
-    func sink(from target: any ControlTarget, member: String, _ path: DeliveryPath) -> HTTPSink {
+    package func sink(from target: any ControlTarget, member: String, _ path: DeliveryPath) -> HTTPSink {
         var named = sink
         (named.member, named.path) = (member, path)
         named.epoch = { target.machine?.epoch ?? 0 }

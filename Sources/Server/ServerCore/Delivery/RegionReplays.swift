@@ -7,7 +7,7 @@ private import Logging
 package struct RegionReplays: Sendable {
     private let target: any ControlTarget
     private let member: String
-    private let deliveries: Deliveries
+    private let receivers: Receivers
     private let shutdown: Shutdown
     private let readmits: Bool
 
@@ -17,11 +17,11 @@ package struct RegionReplays: Sendable {
     package init(
         _ target: any ControlTarget,
         member: String,
-        _ deliveries: Deliveries,
+        _ receivers: Receivers,
         _ shutdown: Shutdown,
         readmits: Bool
     ) {
-        (self.target, self.member, self.deliveries, self.shutdown) = (target, member, deliveries, shutdown)
+        (self.target, self.member, self.receivers, self.shutdown) = (target, member, receivers, shutdown)
         self.readmits = readmits
     }
 
@@ -34,7 +34,7 @@ package struct RegionReplays: Sendable {
             if readmits { group.addTask { while await Self.sleepUntilNextPoll() { await readmit() } } }
             var (started, reported): (Set<RegionID>, [String]) = ([], [])
             repeat {
-                let receivers = deliveries.receivers.current
+                let receivers = receivers.current
                 for region in receivers.keys where started.insert(region).inserted {
                     group.addTask { try await superviseReplay(region) }
                 }
@@ -69,10 +69,10 @@ package struct RegionReplays: Sendable {
     private func superviseReplay(_ region: RegionID) async throws {
         repeat {
             guard shutdown.phase < .draining else { return }
-            guard let receiver = deliveries.receivers.current[region], target.regions.contains(region) else { continue }
+            guard let receiver = receivers.current[region], target.regions.contains(region) else { continue }
             try await withThrowingTaskGroup { group in
                 group.addTask { try await send(to: region, receiver) }
-                group.addTask { await deliveries.receivers.waitForChange(of: region, from: receiver) }
+                group.addTask { await receivers.waitForChange(of: region, from: receiver) }
                 defer { group.cancelAll() }
                 try await group.next()
             }
@@ -85,11 +85,7 @@ package struct RegionReplays: Sendable {
             member: member,
             DeliveryPath().appending(region, of: target.store.storeID)
         )
-        let service = ReplayService(
-            target,
-            targets: [region: deliveries.recordingResults(of: sink, target.store)],
-            graceMilliseconds: Shutdown.graceMilliseconds
-        )
+        let service = ReplayService(target, targets: [region: sink], graceMilliseconds: Shutdown.graceMilliseconds)
         do {
             try await shutdown.delaying(stoppingAt: .draining, with: service.shutDown) { try await service.run() }
         } catch let error as HoldfastError where error.code == .unknownRegion {
