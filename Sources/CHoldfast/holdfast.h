@@ -1,14 +1,15 @@
 // libholdfast: durable replay queues between regions, as a part of your own Raft state machine.
 //
-// Compile with `pkg-config --cflags --libs holdfast`, as C99, C++11 or later. In the manual, "The C library" has a
-// complete program, and "Plug into your Raft" has the rules that your engine must follow.
+// Compile with `pkg-config --cflags --libs holdfast`, as C99, C++11 or later. In the manual, "Plug into your Raft"
+// has a complete program, and the rules that your engine must follow.
 //
 // Pointers. The library copies what it needs from the arguments, and keeps no pointer after a call. The arguments of a
 // callback are valid until it returns. Text is UTF-8 and ends with a zero byte. A pointer may be NULL only where its
 // description says so, or if its size or count is 0.
 //
 // Threads. Any thread may call any function, also concurrently. But the calls of holdfast_apply, holdfast_apply_append
-// and holdfast_restore must follow each other in the order of the log.
+// and holdfast_restore must follow each other in the order of the log. A call needs 32 KiB of stack, which matters in
+// a coroutine. Under ThreadSanitizer, set ignore_noninstrumented_modules=1, because the library is not instrumented.
 //
 // Callbacks. They run on the library's threads or inside your calls, and several can run at once. They must return
 // promptly, and must not throw or jump out. Do not hold a lock that a callback needs while you make a call that blocks.
@@ -17,13 +18,15 @@
 // The process. The library starts threads, some of which stay until the process ends, so dlclose does not unload it,
 // and the child of a fork must not use it. It installs no signal handler, and you need not ignore SIGPIPE. It ends the
 // process if memory runs out. If file descriptors run out, calls that need one fail, and the process survives. Its
-// files and connections are close-on-exec.
+// files and connections are close-on-exec, except for an unnamed socket pair inside libcurl. All members share one
+// inotify instance.
 //
 // Exit. You may call exit while members are open. The library's exit handlers start no further callback, sync the
 // members, and stop their deliveries before OpenSSL frees its state. They wait for at most 7 seconds, but the kernel
 // cannot end a process while one of its threads waits for a frozen disk. Exit handlers that you register after
 // holdfast_open run earlier, and so does the shutdown of an interpreter: if they destroy what your callbacks use, call
 // holdfast_close first. If a later exit handler of yours makes a holdfast_call, that member's callbacks run during it.
+// A handler that needs the deliveries must be registered after holdfast_open.
 
 #ifndef HOLDFAST_H
 #define HOLDFAST_H
@@ -65,7 +68,8 @@ typedef void holdfast_log_fn(uintptr_t context, int syslog_level, const char *li
 
 // Opens a member, or creates an empty one, and stores its handle in *plug, or NULL after an error. Blocks on the disk.
 //
-// `options` is a JSON object, of which the first three keys are required. An unknown key is an error.
+// `options` is a JSON object, of which the first three keys are required. An unknown key is an error. Relative paths
+// begin at the working directory.
 //
 //   "path"       The member's own directory, whose parent must exist. The member serves the socket control.sock there,
 //                so the tool `holdfast` can use the directory as a store. It deletes only what it has created.
@@ -226,6 +230,9 @@ holdfast_error *holdfast_copy_for_rollback(const char *path, const char *copy, u
 // It blocks until the request is complete. Most requests need the engine to commit and apply an entry, so never call it
 // on a thread that the engine needs for that. Without a quorum, a request fails after about 10 seconds with
 // "logUnavailable" or "outcomeUnknown". After the latter, it may still take effect.
+//
+// No request reports its progress, and `batch` lacks the field "interrupt". All your threads count as one consumer of a
+// queue, which keeps it until you close the plug. They get the same entries until one of them acknowledges those.
 //
 // The response to `metrics {}` has this member's metrics for Prometheus in the field "text". That request needs no
 // quorum, and also works after the member has stopped.
