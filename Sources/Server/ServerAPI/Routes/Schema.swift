@@ -1,4 +1,4 @@
-internal import Holdfast
+internal import HoldfastCore
 internal import HoldfastTextFormats
 
 /// A JSON Schema.
@@ -37,6 +37,14 @@ struct Schema: Sendable, ExpressibleByDictionaryLiteral {
         Self(keywords: ["type": "string", "enum": [word], "default": word])
     }
     static func list(_ element: Self) -> Self { Self(keywords: ["type": "array", "items": element.json]) }
+
+    /// The names of an object's fields.
+    var names: [String] { properties.map { String($0.name.prefix { $0 != "?" }) } }
+
+    /// An object with those of `fields` that the schema describes.
+    func select(_ fields: JSONFields) -> JSON {
+        .object(names.compactMap { name in fields.all.first { $0.0 == name } })
+    }
 
     var json: JSON {
         guard !properties.isEmpty else { return keywords.json }
