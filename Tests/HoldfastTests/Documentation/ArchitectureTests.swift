@@ -8,7 +8,7 @@ import Testing
     private let files: [String: String]
 
     init() throws {
-        let path = "Documentation/Architecture.md"
+        let path = "Documentation/Internals/Architecture.md"
         article = try String(contentsOf: Tool.source(path), encoding: .utf8)
         var files: [String: String] = [:]
         for folder in ["Sources", "Tools", "Tests", "Documentation"] {
