@@ -14,16 +14,16 @@ import Testing
         #expect(outcome.status == 0, "\(outcome.output)\(outcome.errorOutput)")
     }
 
-    @Test("each alert fires in a test, and names a chapter that exists") func pages() throws {
+    @Test("each alert fires in a test, and names a page of the manual") func pages() throws {
         let (rules, tests) = (try text("Packaging/alerts.yml"), try Self.tests.map(text).joined())
         let alerts = rules.components(separatedBy: "- alert: ").dropFirst()
         #expect(alerts.count > 10)
         for alert in alerts {
             let name = alert.prefix { $0 != "\n" }
             #expect(tests.contains(#"alertname=\"\#(name)\""#), "no test has \(name)")
-            let page = try #require(alert.firstMatch(of: /page: (\w+\.md)(?:#(\S+))?/), "\(name)").output
-            let anchors = try MarkdownPage(Tool.source("Documentation/\(page.1)")).anchors
-            #expect(page.2.map { anchors.contains(String($0)) } ?? true, "\(name) names \(page.0)")
+            // Tools/lint-manual checks that the page and its heading exist.
+            let page = alert.firstMatch(of: /page: \w+\.md/)
+            #expect(page != nil, "\(name) names no page")
         }
     }
 }
