@@ -1,5 +1,5 @@
 # One holdfast-node with a local store.
-# Documentation/Containers.md explains the settings, and creates the secrets holdfast-tls and holdfast-tokens.
+# Documentation/Server.md explains the settings, and creates the secrets holdfast-tls and holdfast-tokens.
 apiVersion: v1
 kind: ConfigMap
 metadata:

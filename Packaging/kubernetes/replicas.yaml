@@ -1,5 +1,5 @@
 # Three replicas of holdfast-node, on an etcd cluster that you provide.
-# Documentation/Containers.md explains the settings, and creates the secrets holdfast-tls and holdfast-tokens.
+# Documentation/Server.md explains the settings, and creates the secrets holdfast-tls and holdfast-tokens.
 apiVersion: v1
 kind: ConfigMap
 metadata:

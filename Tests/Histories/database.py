@@ -1,4 +1,4 @@
-"""A region's database under write-ahead replication. The rules are those of Documentation/WriteAhead.md."""
+"""A region's database under write-ahead replication. The rules are those of Documentation/Internals/WriteAhead.md."""
 
 import base64
 import json

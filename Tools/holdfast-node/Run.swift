@@ -121,7 +121,7 @@ struct Run: AsyncParsableCommand {
             logger.warning(
                 """
                 Other machines reach the HTTP API, which is not fully protected; give it a certificate and tokens \
-                (see Documentation/RunOnEtcd.md)
+                (see Documentation/Server.md)
                 """,
                 metadata: ["holdfast.http": "\(listen)", "holdfast.exposure": "\(exposure)"]
             )

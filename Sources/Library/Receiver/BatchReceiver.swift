@@ -20,7 +20,7 @@ internal import ReplayStore
 ///
 /// The order also holds across restarts, and with several processes behind a load balancer: a process refuses a batch
 /// whose predecessor it has not applied itself, and the sender then sends one batch at a time. See
-/// `Documentation/DeliveryProtocol.md`.
+/// `Documentation/Receivers.md`.
 ///
 /// The receiver holds an early batch until its stream has made no progress for 2 seconds, and for no more than 20
 /// seconds in all. By default it holds at most 64 MiB of bodies, and decompresses a body to at most 32 MiB. It

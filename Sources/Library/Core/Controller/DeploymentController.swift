@@ -61,8 +61,8 @@ public protocol DeploymentController: Sendable {
 
     /// Moves the primary role from a live primary to a live secondary, once that secondary has received every write.
     ///
-    /// This works under load, as long as a replay is sending the target's queue; see `Documentation/Leases.md`. Without
-    /// leases and without a running replay, the queue must already be empty.
+    /// This works under load, as long as a replay is sending the target's queue; see `Documentation/Failover.md`.
+    /// Without leases and without a running replay, the queue must already be empty.
     ///
     /// ```swift
     /// // Before planned maintenance of the primary, move its role to eu.

@@ -11,7 +11,7 @@ public import ReplayStore
 /// unless the error says that the outcome is unknown. Concurrent calls share a transaction.
 ///
 /// While it is open, the controller accepts commands from the `holdfast` tool and from other programs on its control
-/// socket. See `Documentation/ControlSocket.md`.
+/// socket. See `Documentation/API.md`.
 ///
 /// Use one controller for each deployment. Two controllers without a common replicated log are two deployments, each
 /// with its own primary. See `Documentation/Failover.md`.

@@ -21,7 +21,7 @@ public import ServiceLifecycle
 ///
 /// The invariant requires that each write commits within half a lease, and that this process's clock runs at most 20 %
 /// slower than the controller's. The keeper cannot stop a write that stalls for longer. To guard against that, pass the
-/// epoch to your storage as a fencing token. See `Documentation/Leases.md`.
+/// epoch to your storage as a fencing token. See `Documentation/Failover.md`.
 ///
 /// The closure `isDrained` must cover the writes of all processes in the region, because the controller asks only the
 /// processes that it has heard from recently.

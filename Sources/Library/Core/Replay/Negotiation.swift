@@ -1,7 +1,7 @@
 package import ReplayFormat
 package import ReplayStore
 
-// The negotiation of compression and pipelining, which `Documentation/DeliveryProtocol.md` specifies.
+// The negotiation of compression and pipelining, which `Documentation/Receivers.md` specifies.
 
 /// A target whose receiver can announce compression and pipelining.
 ///

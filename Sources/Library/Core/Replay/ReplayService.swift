@@ -27,7 +27,7 @@ public import ServiceLifecycle
 /// If the region's rate limiter refuses a batch, throw ``RegionUnavailable`` with a `retryAfterMilliseconds`, which may
 /// be 0. The service then spaces its sends, and reduces the batches only if waiting does not help.
 ///
-/// A batch ends between two appends, unless one is too large; see `Documentation/DeliveryProtocol.md`. The log names
+/// A batch ends between two appends, unless one is too large; see `Documentation/Receivers.md`. The log names
 /// only the type of an error that the closure throws, because its text can quote your data.
 public typealias ReplaySink = @Sendable (_ batch: ReplayBatch) async throws -> Void
 
@@ -112,7 +112,7 @@ public struct ReplayStatus: Sendable, Hashable {
 /// Delivers the entries of each queue to its region, in order and at least once.
 ///
 /// A closure sink gets one batch at a time. With `HTTPSink`, batches grow while there is a backlog, and several are
-/// pipelined if the receiver preserves their order. See `Documentation/DeliveryProtocol.md`.
+/// pipelined if the receiver preserves their order. See `Documentation/Receivers.md`.
 ///
 /// A batch is acknowledged when its sink returns, and counts as a heartbeat of the region. A send that fails or times
 /// out is retried with exponential backoff and full jitter. A heartbeat of the region ends the backoff, and so does
@@ -123,7 +123,7 @@ public struct ReplayStatus: Sendable, Hashable {
 /// Occasional failures do not reduce the rate.
 ///
 /// The limits are in ``ReplaySettings``, and can be changed at any time. The settings, the pauses and the number of
-/// attempts are persisted in the store. `Documentation/ExactlyOnce.md` explains how a receiver deduplicates writes.
+/// attempts are persisted in the store. `Documentation/Receivers.md` explains how a receiver deduplicates writes.
 public final class ReplayService: Sendable {
     private let queues: any ReplayQueues
     private let replays: [RegionID: RegionReplay]

@@ -4,7 +4,7 @@ package import ReplayStore
 
 /// A command that changes a store's write-ahead log.
 ///
-/// The rules R1 to R10 that the comments in this folder cite are defined in `Documentation/WriteAhead.md`.
+/// The rules R1 to R10 that the comments in this folder cite are defined in `Documentation/Internals/WriteAhead.md`.
 package enum WALCommand: Sendable, Hashable {
     /// Switches the deployment to write-ahead replication, unless it already uses it.
     ///

@@ -15,7 +15,7 @@ public import ServiceLifecycle
 /// have recovered.
 ///
 /// A failover can leave writes behind in the old primary's outbox. They reach the other regions only if you declare
-/// that your writes commute, and otherwise become dead letters; see `Documentation/Outbox.md`. To lose no confirmed
+/// that your writes commute, and otherwise become dead letters; see `Documentation/Databases.md`. To lose no confirmed
 /// write of any kind, use ``ReplicatedDatabase``.
 ///
 /// The relay adapts the size of its batches: they grow from 500 to 16,384 writes during a backlog, and shrink after a

@@ -35,7 +35,7 @@ public struct CascadingDrop: Error, Sendable, Hashable, CustomStringConvertible 
         """
         Dropping the table \(table) would delete or detach \(rows) rows of \(child), because SQLite ignores PRAGMA \
         foreign_keys inside a transaction. Nothing was changed. Save and restore those rows in the same write, or \
-        delete them in an earlier one. See 'Schema migrations' in Documentation/Applications.md.
+        delete them in an earlier one. See 'Schema migrations' in Documentation/Databases.md.
         """
     }
 }
@@ -45,7 +45,7 @@ extension HoldfastError {
         Self(
             code: .replayPending,
             message: "The table holdfast_outbox has writes that other regions may lack. Nothing was changed. Follow "
-                + "'Moving from an outbox' in Documentation/WriteAhead.md."
+                + "'Moving from an outbox' in Documentation/Databases.md."
         )
     }
 

@@ -13,7 +13,7 @@ public import ServiceLifecycle
 /// You supply a deterministic function that applies a write, and a dedicated connection for it. Each write is appended
 /// to a write-ahead log in the store before its transaction commits in the primary, and every other region applies the
 /// same writes in the same order. A confirmed write is therefore never lost or undone by a failover. See
-/// `Documentation/ThreeRegions.md` and `Documentation/WriteAhead.md`.
+/// `Documentation/Databases.md`.
 ///
 /// ```swift
 /// let backend = ReplicatedDatabase.Backend(connection: query) { write in

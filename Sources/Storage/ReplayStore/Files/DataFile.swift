@@ -25,7 +25,7 @@ package enum DataFile {
             message:
                 "This process has loaded LMDB \(Environment.version), but Holdfast needs the file format of LMDB 0.9, "
                 + "which LMDB 1.0 and its previews have changed. Nothing was written. Install a release of LMDB 0.9, "
-                + "or follow 'Build with LMDB 0.9' in the manual's Install.md."
+                + "or follow 'Build with LMDB 0.9' in Documentation/Server.md."
         )
     }
 

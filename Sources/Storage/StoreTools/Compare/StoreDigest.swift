@@ -6,9 +6,9 @@ package import ReplayStore
 /// A digest of a store's logical contents, independent of how its blocks are stored.
 ///
 /// Two stores have the same digest if they received the same calls at the same times. A call that has no effect does
-/// not change the digest, because the controller's clock is excluded. `Documentation/Format.md` lists what the digest
-/// covers. Queued entries contribute only through the digest chain's value in the region's row, so run a full check
-/// first to verify that the entries match it.
+/// not change the digest, because the controller's clock is excluded. `Documentation/Internals/Format.md` lists what
+/// the digest covers. Queued entries contribute only through the digest chain's value in the region's row, so run a
+/// full check first to verify that the entries match it.
 package struct StoreDigest: Sendable, Hashable {
     /// The digest of one region.
     package struct Region: Sendable, Hashable {

@@ -1,4 +1,4 @@
-"""The lease of one process. It follows LeadKeeper.swift; Documentation/Leases.md explains the protocol."""
+"""The lease of one process. It follows LeadKeeper.swift; Documentation/Failover.md explains the protocol."""
 
 import contextlib
 import copy
