@@ -178,7 +178,7 @@ class ControlPlaneTest(ManifestTest):
         (self.directory / manifest).write_text(yaml.safe_dump_all(objects))
         spec = objects[-1]["spec"]
         last = f"holdfast-{spec['replicas'] - 1}"
-        guide = (ROOT / "Documentation/Containers.md").read_text().replace("Packaging/kubernetes/", "")
+        guide = (ROOT / "Documentation/Server.md").read_text().replace("Packaging/kubernetes/", "")
         self.kubectl("\n".join(re.findall("^kubectl create secret.*", guide, re.MULTILINE)))
         self.run_kubelet(sources)
         self.run_client()

@@ -55,7 +55,7 @@ class Network:
 
     def start_load_balancer(self) -> str:
         """Starts HAProxy with the unchanged configuration of the guide, and returns its URL."""
-        guide = (ROOT / "Documentation/RunOnEtcd.md").read_text()
+        guide = (ROOT / "Documentation/Replicas.md").read_text()
         (configuration,) = re.findall(r"```haproxy\n(.*?)```", guide, re.DOTALL)
         (self.directory / "haproxy.cfg").write_text(configuration)
         with open(self.directory / "haproxy.log", "wb") as log:

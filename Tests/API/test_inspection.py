@@ -54,7 +54,8 @@ class InspectionTest(EditTest):
         return must("info", store)["closedCleanly"], verdicts["lock"]
 
     def test_the_guide_works_as_written(self) -> None:
-        crashed, guide = self.crashed(), (ROOT / "Documentation/Inspecting.md").read_text()
+        crashed, page = self.crashed(), (ROOT / "Documentation/Tool.md").read_text()
+        guide = page.split("\n## Inspect a store offline\n")[1].split("\n## ")[0]
         *steps, recovery = re.findall(r"```sh\n(.*?)```", guide, re.DOTALL)
         status, output = self.on_terminal("".join(steps))
         self.assertEqual(status, 0, output)

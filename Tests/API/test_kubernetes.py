@@ -92,7 +92,7 @@ class Pod:
 class ManifestTest(ProgramTest):
     def secrets(self) -> dict[str, dict[str, str]]:
         """The secrets that the commands of the guide create."""
-        guide = (ROOT / "Documentation/Containers.md").read_text()
+        guide = (ROOT / "Documentation/Server.md").read_text()
         (script,) = re.findall(r"```sh\n(umask.*?)```", guide, re.DOTALL)
         (self.directory / "Packaging").symlink_to(ROOT / "Packaging")
         subprocess.run(["bash", "-ec", script], cwd=self.directory, capture_output=True, check=True)

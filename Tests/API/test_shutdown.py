@@ -170,7 +170,7 @@ class ShutdownTest(ProgramTest):
 
     def start_haproxy(self, nodes: list[Node]) -> int:
         """Starts HAProxy with the configuration in the manual, and returns its port."""
-        port, manual = free_port(), (ROOT / "Documentation/RunOnEtcd.md").read_text()
+        port, manual = free_port(), (ROOT / "Documentation/Replicas.md").read_text()
         ports = iter([port, *(node.port for node in nodes)])
         text = manual.split("```haproxy\n")[1].split("```")[0]
         (self.directory / "haproxy.cfg").write_text(re.sub(r"\S+:700\d", lambda _: f"127.0.0.1:{next(ports)}", text))

@@ -85,7 +85,7 @@ import Testing
     }
 
     @Test("the article's program queues a write at each start") func article() async throws {
-        let article = try String(contentsOf: Tool.source("Documentation/CLibrary.md"), encoding: .utf8)
+        let article = try String(contentsOf: Tool.source("Documentation/Plug.md"), encoding: .utf8)
         let program = try #require(article.firstMatch(of: /(?s)```c\n(.*?)```/)).output.1
         let command = try #require(article.split(separator: "\n").first { $0.hasPrefix("cc ") })
         try Data(program.utf8).write(to: URL(fileURLWithPath: directory.appending("example.c")))

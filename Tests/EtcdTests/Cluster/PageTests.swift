@@ -4,12 +4,12 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("The commands in the guide 'Run on etcd'", .timeout(minutes: 5), .withServers, .integration(needs: "etcd"))
+@Suite("The commands of 'Replicas on etcd'", .timeout(minutes: 5), .withServers, .integration(needs: "etcd"))
 struct PageTests {
     /// The commands of a chapter.
     private func commands(_ chapter: String) throws -> String {
         let page = try String(
-            contentsOf: Tool.source("Documentation/RunOnEtcd.md"),
+            contentsOf: Tool.source("Documentation/Replicas.md"),
             encoding: .utf8
         )
         let start = try #require(page.range(of: "\n## \(chapter)\n"))

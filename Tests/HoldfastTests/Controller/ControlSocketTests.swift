@@ -263,7 +263,7 @@ import Testing
 
     @Test("the article names each request with each of its members") func article() throws {
         let text = try String(
-            contentsOf: Tool.source("Documentation/ControlSocket.md"),
+            contentsOf: Tool.source("Documentation/API.md"),
             encoding: .utf8
         )
         for (kind, names) in ControlOperation.all.mapValues({ $0.arguments.map(\.name) }) {

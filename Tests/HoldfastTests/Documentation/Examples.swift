@@ -108,7 +108,7 @@ func testing1(_ directory: String) async throws {
 let examples: [Example] = [
     Example(name: "readme1", file: "README.md", run: readme1),
     Example(name: "readme2", file: "README.md", source: "ReplicationExamples.swift", run: readme2),
-    Example(name: "gettingStarted1", file: "Documentation/GettingStarted.md", run: gettingStarted1),
-    Example(name: "gettingStarted2", file: "Documentation/GettingStarted.md", run: gettingStarted2),
-    Example(name: "leases1", file: "Documentation/Leases.md", run: leases1),
+    Example(name: "gettingStarted1", file: "Documentation/Library.md", run: gettingStarted1),
+    Example(name: "gettingStarted2", file: "Documentation/Library.md", run: gettingStarted2),
+    Example(name: "leases1", file: "Documentation/Failover.md", run: leases1),
 ]

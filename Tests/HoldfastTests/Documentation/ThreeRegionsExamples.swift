@@ -8,8 +8,9 @@ import HoldfastTesting
 
 /// The examples of "A service in three regions", which are only compiled, because they need the reader's own parts.
 let threeRegionsExamples = (1...4).map { number in
-    Example(name: "threeRegions\(number)", file: "Documentation/ThreeRegions.md", source: "ThreeRegionsExamples.swift")
-    { _ in }
+    Example(name: "threeRegions\(number)", file: "Documentation/Databases.md", source: "ThreeRegionsExamples.swift") {
+        _ in
+    }
 }
 
 func threeRegions1(_ directory: String) async throws {

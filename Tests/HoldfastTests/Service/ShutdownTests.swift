@@ -38,7 +38,7 @@ import Testing
     @Test("the article shows an excerpt of the example") func article() throws {
         func text(_ path: String) throws -> String { try String(contentsOf: Tool.source(path), encoding: .utf8) }
         let example = try text("Examples/ReplayingService/ReplayingService.swift")
-        let excerpt = try #require(try text("Documentation/Replaying.md").firstMatch(of: /```swift\n([^`]+)\n```/))
+        let excerpt = try #require(try text("Documentation/Library.md").matches(of: /```swift\n([^`]+)\n```/).last)
         #expect(example.contains(excerpt.output.1.replacing("\n", with: "\n        ")))
     }
 
