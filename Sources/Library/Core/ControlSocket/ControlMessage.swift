@@ -3,7 +3,7 @@ internal import RegionFailover
 package import ReplayFormat
 package import ReplayStore
 
-/// A request or response on the control socket; `Documentation/ControlSocket.md` specifies the wire format.
+/// A request or response on the control socket; `Documentation/API.md` specifies the wire format.
 package struct ControlMessage: Sendable {
     /// The message body: the lines after the first one.
     package enum Content: Sendable {

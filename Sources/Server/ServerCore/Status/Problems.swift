@@ -96,7 +96,7 @@ extension ClusterStatus {
                     text: "Other machines reach the HTTP API of \(member). \(exposure)",
                     advice: """
                         restart \(nodes) with --http-certificate, --http-key and --http-tokens; see \
-                        Documentation/RunOnEtcd.md
+                        Documentation/Server.md
                         """
                 )
             )
