@@ -28,11 +28,10 @@ import Testing
     }
 
     @Test(
-        "append names a file of another kind, and queues nothing from it",
+        "append says why a file of another kind is refused, and queues nothing from it",
         arguments: [
-            ([0x1F, 0x8B, 8, 0, 0], "gzip"), ([0x28, 0xB5, 0x2F, 0xFD, 0], "zstd"), ([0x50, 0x4B, 3, 4, 20], "zip"),
-            (Array("PK\u{3}\u{4}....[Content_Types].xml".utf8), "xlsx"), (Array("<html>".utf8), "HTML"),
-            (Array("origin,incarnation,sequence,key,value".utf8), "CSV"),
+            ([0x1F, 0x8B, 8, 0, 0], "Unpack it"), (Array("{}".utf16.flatMap { [UInt8($0), 0] }), "UTF-8"),
+            (Array("<html>".utf8), "HTML"), (Array("origin,incarnation,sequence,key,value".utf8), "not a JSON object"),
             (Array("{'origin': 'us'}".utf8), "single quotes"),
             (Array(#"{"origin":"us","incarnation":1,"sequence":1,"key":"Zo"#.utf8) + [0xEB, 0x22, 0x7D], "not UTF-8"),
             ([0xC0, 0x7F, 0x96, 0x99], "not UTF-8"),

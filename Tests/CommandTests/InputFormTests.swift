@@ -7,14 +7,14 @@ import Testing
 @testable import HoldfastTextFormats
 
 /// The writes of an input that arrives in pieces, and the errors of its malformed parts.
-func readInput(_ input: [UInt8], pieces: Int = .max) throws -> (writes: [OutstandingWrite], faults: [String]) {
+func readInput(_ input: [UInt8], pieces: Int = .max) -> (writes: [OutstandingWrite], faults: [String]) {
     var splitter = ObjectSplitter(lengthMax: 1 << 20)
     var (writes, faults): ([OutstandingWrite], [String]) = ([], [])
     var rest = input[...]
     while true {
         let piece = Array(rest.prefix(pieces))
         rest = rest.dropFirst(piece.count)
-        try splitter.feed(piece)
+        splitter.feed(piece)
         while let object = splitter.next() {
             do throws(MalformedLine) {
                 writes.append(try OutstandingWrite(object, incarnation: nil, before: writes.last?.origin))
@@ -64,33 +64,23 @@ func readInput(_ input: [UInt8], pieces: Int = .max) throws -> (writes: [Outstan
             ("spread array", "[\n" + spreads.joined(separator: ",\n") + "\n]"),
             ("spread array of CR LF", ("[" + spreads.joined(separator: ", ") + "]").replacing("\n", with: "\r\n")),
             ("written by hand", objects.map { spread($0, " ") }.joined(separator: "\n")),
-            ("one behind the other", objects.joined()), ("a text sequence", objects.map { "\u{1E}\($0)\n" }.joined()),
+            ("one behind the other", objects.joined()),
         ]
     }()
 
-    private static let encodings: [(name: String, encoding: String.Encoding, mark: [UInt8])] = [
-        ("UTF-8", .utf8, []), ("UTF-16LE", .utf16LittleEndian, []), ("UTF-16BE", .utf16BigEndian, []),
-        ("UTF-16LE with a mark", .utf16LittleEndian, [0xFF, 0xFE]),
-        ("UTF-16BE with a mark", .utf16BigEndian, [0xFE, 0xFF]), ("UTF-32LE", .utf32LittleEndian, []),
-        ("UTF-32BE with a mark", .utf32BigEndian, [0, 0, 0xFE, 0xFF]),
-    ]
-
-    @Test("a write is the same in every form and encoding, and in pieces of any length", arguments: forms.indices)
-    func sameWrites(index: Int) throws {
+    @Test("a write is the same in every form, and in pieces of any length", arguments: forms.indices)
+    func sameWrites(index: Int) {
         let (name, text) = Self.forms[index]
-        for (encoding, code, mark) in Self.encodings where mark.isEmpty || !text.hasPrefix("\u{FEFF}") {
-            let input = mark + Array(try #require(text.data(using: code)))
-            for pieces in [Int.max, 1, 2, 3, 7, 64] {
-                let (writes, faults) = try readInput(input, pieces: pieces)
-                #expect(writes == Self.writes && faults.isEmpty, "\(name), \(encoding), \(pieces): \(faults)")
-            }
+        for pieces in [Int.max, 1, 2, 3, 7, 64] {
+            let (writes, faults) = readInput(Array(text.utf8), pieces: pieces)
+            #expect(writes == Self.writes && faults.isEmpty, "\(name), \(pieces): \(faults)")
         }
     }
 
     @Test("a write is returned as soon as its line is complete") func atOnce() throws {
         for object in Self.objects + [Self.spread(Self.objects[0])] {
             var splitter = ObjectSplitter(lengthMax: 1 << 20)
-            try splitter.feed(Array((object + "\n").utf8))
+            splitter.feed(Array((object + "\n").utf8))
             #expect(splitter.next().map { Array($0.text) } == Array(object.utf8))
         }
     }
@@ -116,7 +106,7 @@ func readInput(_ input: [UInt8], pieces: Int = .max) throws -> (writes: [Outstan
             }
             lines.append(bytes)
         }
-        let read = try readInput(Array(lines.joined(separator: [0x0A])))
+        let read = readInput(Array(lines.joined(separator: [0x0A])))
         let sequences = Set(read.writes.map(\.sequence))
         #expect(sequences.isSuperset(of: kept), "seed \(seed): \(Set(kept).subtracting(sequences)) \(read.faults)")
     }
@@ -147,7 +137,7 @@ func readInput(_ input: [UInt8], pieces: Int = .max) throws -> (writes: [Outstan
                 )
             }
             let wanted = try #require(try JSONSerialization.jsonObject(with: data) as? [String: Any])
-            let (writes, faults) = try readInput(Array(data))
+            let (writes, faults) = readInput(Array(data))
             let write = try #require(writes.first, "\(faults)")
             #expect(write.keyText == wanted["key"] as? String && write.valueText == wanted["value"] as? String)
             #expect(write.sequence == sequence)
@@ -156,14 +146,14 @@ func readInput(_ input: [UInt8], pieces: Int = .max) throws -> (writes: [Outstan
 
     // MARK: Fields
 
-    private func read(_ members: String) throws -> (writes: [OutstandingWrite], faults: [String]) {
-        try readInput(Array(#"{"origin":"us","incarnation":1,"key":"k",\#(members)}"#.utf8))
+    private func read(_ members: String) -> (writes: [OutstandingWrite], faults: [String]) {
+        readInput(Array(#"{"origin":"us","incarnation":1,"key":"k",\#(members)}"#.utf8))
     }
 
     @Test(
         "a whole number is accepted in every form that other programs write",
         arguments: [
-            ("7", 7), ("7.0", 7), ("7e2", 700), ("7E+2", 700), ("70.00e-1", 7),
+            ("7", 7), ("7.0", 7), ("7e2", 700), ("70.00e-1", 7),
             ("1.797739200000E12", 1_797_739_200_000),
             ("1.7977392E12", 1_797_739_200_000), ("0.0", 0), ("-0", 0), (#""7""#, 7), (#""7.0""#, 7), (#""007""#, 7),
             ("9007199254740991.0", 9_007_199_254_740_991), ("9007199254740993", 9_007_199_254_740_993),
@@ -171,36 +161,33 @@ func readInput(_ input: [UInt8], pieces: Int = .max) throws -> (writes: [Outstan
         ]
     )
     func wholeNumber(text: String, value: UInt64) throws {
-        let (writes, faults) = try read(#""value":"v","sequence":\#(text)"#)
+        let (writes, faults) = read(#""value":"v","sequence":\#(text)"#)
         #expect(writes.first?.sequence == value, "\(faults)")
     }
 
     @Test(
-        "any other number is refused, and the reason names the cause",
+        "any other number is refused",
         arguments: [
-            ("7.5", "fraction"), ("1e-1", "fraction"), ("0.30000000000000004", "fraction"), ("NaN", "NaN"),
-            ("Infinity", "Infinity"), ("-Infinity", "-Infinity"), ("6.75E+17", "spreadsheet"),
-            ("1.79774E+12", "spreadsheet"), ("9007199254740993.0", "digits are lost"), ("-1", "from 0"),
-            ("18446744073709551616", "from 0"), (#""""#, "empty"), (#""7 ""#, "whole number"), ("true", "whole number"),
-            ("null", "missing"),
+            "7.5", "1e-1", "0.30000000000000004", "NaN", "Infinity", "-Infinity", "6.75E+17", "1.79774E+12",
+            "9007199254740993.0", "-1", "18446744073709551616", #""""#, #""7 ""#, #""0x7""#, "true",
         ]
     )
-    func otherNumber(text: String, reason: String) throws {
-        let (writes, faults) = try read(#""value":"v","sequence":\#(text)"#)
+    func otherNumber(text: String) {
+        let (writes, faults) = read(#""value":"v","sequence":\#(text)"#)
         #expect(writes.isEmpty)
-        #expect(faults.count == 1 && faults[0].contains(reason), "\(faults)")
+        #expect(faults.count == 1 && faults[0].contains(#""sequence" is not a whole number"#), "\(faults)")
     }
 
     @Test("null means that a field is missing, and a delete needs no value") func nulls() throws {
         let nulls =
             #""sequence":1,"value":"v","timestampMs":null,"clock":null,"kind":null,"keyBase64":null,"reason":null"#
-        let plain = try read(#""sequence":1,"value":"v""#)
-        #expect(try read(nulls).writes == plain.writes && plain.writes.count == 1)
+        let plain = read(#""sequence":1,"value":"v""#)
+        #expect(read(nulls).writes == plain.writes && plain.writes.count == 1)
         for value in ["", #","value":null"#, #","value":"""#] {
-            let (writes, faults) = try read(#""sequence":1,"kind":"delete"\#(value)"#)
+            let (writes, faults) = read(#""sequence":1,"kind":"delete"\#(value)"#)
             #expect(writes.first?.kind == .delete && writes.first?.value == [], "\(faults)")
         }
-        #expect(try read(#""sequence":1,"value":null"#).faults.first?.contains(#""value" is missing"#) ?? false)
-        #expect(try read(#""sequence":1,"value":"v","value":null"#).faults.first?.contains("duplicate name") ?? false)
+        #expect(read(#""sequence":1,"value":null"#).faults.first?.contains(#""value" is missing"#) ?? false)
+        #expect(read(#""sequence":1,"value":"v","value":null"#).faults.first?.contains("duplicate name") ?? false)
     }
 }

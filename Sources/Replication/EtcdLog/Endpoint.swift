@@ -1,4 +1,5 @@
 #if Etcd
+private import FoundationEssentials
 internal import ReplayStore
 
 /// The host and port of one member of the etcd cluster.
@@ -26,37 +27,24 @@ struct Endpoint: Sendable, Hashable, CustomStringConvertible {
                 "Endpoint \(number) has a user or a password. Give those as credentials (--user and ETCD_PASSWORD)."
             )
         }
-        var rest = text[...]
-        for scheme in ["http://", "https://"] where rest.hasPrefix(scheme) {
-            guard (scheme == "https://") == isEncrypted else {
-                throw .invalid(
-                    field: "endpoints",
-                    "Endpoint \(number) is \(isEncrypted ? "not " : "")encrypted, but the configuration has "
-                        + "\(isEncrypted ? "" : "no ")TLS. Use https:// with TLS, and http:// without it."
-                )
-            }
-            rest = rest.dropFirst(scheme.utf8.count)
+        guard let parts = URLComponents(string: text.contains("://") ? text : "//" + text),
+            let port = parts.port, (1...65_535).contains(port), text.wholeMatch(of: #/.*:[0-9]+/*/#) != nil
+        else { throw .invalid(field: "endpoints", "Endpoint \(number) has no port. Write it as HOST:PORT.") }
+        guard parts.scheme == nil || parts.scheme == (isEncrypted ? "https" : "http") else {
+            throw .invalid(
+                field: "endpoints",
+                "Endpoint \(number) is \(isEncrypted ? "not " : "")encrypted, but the configuration has "
+                    + "\(isEncrypted ? "" : "no ")TLS. Use https:// with TLS, and http:// without it."
+            )
         }
-        while rest.last == "/" { rest = rest.dropLast() }
-        guard let colon = rest.lastIndex(of: ":"), let port = UInt16(rest[rest.index(after: colon)...]), port > 0 else {
-            throw .invalid(field: "endpoints", "Endpoint \(number) has no port. Write it as HOST:PORT.")
-        }
-        var host = rest[..<colon]
-        if host.first == "[", host.last == "]" {
-            host = host.dropFirst().dropLast()
-            kind = .ipv6
-        } else {
-            kind = Self.isIPv4(host) ? .ipv4 : .name
-        }
-        let isPlain = kind == .ipv6 || host.utf8.allSatisfy(Self.isNameCharacter)
-        guard !host.isEmpty, host.utf8.count <= 255, isPlain else {
+        (host, self.port) = ((parts.host ?? "").filter { $0 != "[" && $0 != "]" }, port)
+        kind = host.contains(":") ? .ipv6 : Self.isIPv4(host) ? .ipv4 : .name
+        guard (1...255).contains(host.utf8.count), kind == .ipv6 || host.utf8.allSatisfy(Self.isNameCharacter) else {
             throw .invalid(field: "endpoints", "Endpoint \(number) has no valid host. Write it as HOST:PORT.")
         }
-        self.host = String(host)
-        self.port = Int(port)
     }
 
-    private static func isIPv4(_ host: Substring) -> Bool {
+    private static func isIPv4(_ host: String) -> Bool {
         let parts = host.split(separator: ".", omittingEmptySubsequences: false)
         return parts.count == 4 && parts.allSatisfy { UInt8($0) != nil }
     }

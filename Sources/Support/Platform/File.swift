@@ -41,6 +41,7 @@ package struct FileIdentity: Sendable, Hashable {
 /// An open file, which is closed by ``close()``, or when the last reference is released.
 ///
 /// Every descriptor is opened with `O_CLOEXEC`, so that a program started by this process does not inherit it.
+/// swift-system is not used, because it lacks `fsync`, `fallocate` and file locks.
 @safe package final class File: Sendable {
     package let descriptor: CInt
     package let path: String

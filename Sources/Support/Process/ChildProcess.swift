@@ -6,6 +6,8 @@ private import Glibc
 package import HoldfastPlatform
 
 /// A child process.
+///
+/// swift-subprocess 1.0.2 is not used, because it traps if a command leaves 1 MiB of its input unread.
 @safe package final class ChildProcess: Sendable {
     /// How the process ended.
     package enum Ending: Sendable, Hashable {

@@ -6,7 +6,8 @@ package enum BackupFile {
     package static func advice(for path: String) -> String? {
         guard let bytes = try? File(regular: path, 0).read(atMost: 512) else { return nil }
         let name = "'\(printable(path))'"
-        if FileKind.isDataFile(bytes) {
+        // This is LMDB's magic number.
+        if bytes.dropFirst(16).starts(with: [0xDE, 0xC0, 0xEF, 0xBE]) {
             // Copying this file alone would leave a journal beside it behind.
             if path.split(separator: "/").last == "data.mdb" {
                 return "\(name) is only one file of a store or a backup. Give its directory, "
@@ -19,8 +20,7 @@ package enum BackupFile {
             return "\(name) is a dump. Create a store from it, which you can then use or restore: holdfast load "
                 + "DIR FILE"
         }
-        let what = FileKind.isTar(bytes) ? "a tar archive" : FileKind.detectBinary(bytes)?.what ?? "a file"
-        return "\(name) is \(what), but a backup is a directory with the file data.mdb. If it contains a backup or a "
+        return "\(name) is a file, but a backup is a directory with the file data.mdb. If it contains a backup or a "
             + "dump, unpack it first."
     }
 }

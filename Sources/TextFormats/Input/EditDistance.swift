@@ -1,4 +1,6 @@
 /// The Levenshtein distance between two words.
+///
+/// The standard library's `difference(from:)` counts a replaced letter twice, and so ranks typing errors too low.
 package func editDistance(_ first: String, _ second: String) -> Int {
     let (first, second) = (Array(first), Array(second))
     var row = Array(0...second.count)

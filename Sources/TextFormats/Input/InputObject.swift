@@ -12,12 +12,29 @@ package struct InputObject {
     package var isAlone = true
     /// Why the object is invalid, if that is known before it is parsed.
     package var fault: String?
-    /// Whether `text` is an invalid object whose end could not be found, and so may include the objects after it.
+    /// Whether `text` is an invalid element of an array, whose end could not be found, and so may include the objects after it.
     package var hidesOthers = false
     /// Whether `text` is a later fragment of an object that exceeded the length limit and is returned in fragments.
     package var isRest = false
     /// Whether `text` is a fragment of an object that exceeded the length limit, and another fragment follows.
     package var hasRest = false
+
+    /// Names the cause if the text is not JSON at all; nil if the parser's error says more.
+    package var foreignCause: MalformedLine? {
+        var offset = text.firstIndex(of: 0)
+        do throws(UTF8.ValidationError) { _ = try UTF8Span(validating: text.span) } catch {
+            offset = min(offset ?? .max, text.startIndex + error.byteOffsets.lowerBound)
+        }
+        guard let offset else {
+            if text.first == UInt8(ascii: "<") { return MalformedLine("it is XML or HTML, not a JSON object") }
+            return text.isEmpty || text.first == UInt8(ascii: "{") ? nil : MalformedLine("it is not a JSON object")
+        }
+        let lines = text[..<offset].split(separator: UInt8(ascii: "\n"), omittingEmptySubsequences: false)
+        let byte = (lines.last?.count ?? 0) + (lines.count == 1 ? column : 0) + 1
+        var fault = MalformedLine("it is not UTF-8 at byte \(byte); unpack the input, or convert it with iconv")
+        fault.line = UInt64(lines.count - 1)
+        return fault
+    }
 
     /// The object's location in the input; `line` is an offset from the object's first line.
     package func place(line offset: UInt64 = 0) -> InputPlace {

@@ -74,20 +74,11 @@ package struct JSONError: Error, CustomStringConvertible {
 }
 
 extension JSON {
-    /// Parses one JSON value in UTF-8 or UTF-16.
+    /// Parses one JSON value in UTF-8.
     ///
     /// An error gives the location in the text, but never quotes the text, which may be secret.
     package init(parsing text: [UInt8]) throws(JSONError) {
-        var decoder = TextDecoder()
-        let decoded: [UInt8]
-        do throws(ForeignInput) {
-            let piece = try decoder.decode(text)
-            // The decoder holds a very short text back until it is told that nothing follows.
-            decoded = piece.isEmpty ? try decoder.decode([]) : piece
-        } catch {
-            throw JSONError("it is \(error.what), not JSON")
-        }
-        let text = decoded[(decoded.starts(with: [0xEF, 0xBB, 0xBF]) ? 3 : 0)...]
+        let text = text[(text.starts(with: [0xEF, 0xBB, 0xBF]) ? 3 : 0)...]
         var reader = JSONReader(JSONScanner(text.span))
         self = try reader.document()
     }
@@ -111,22 +102,30 @@ extension JSON {
     package var isNull: Bool { if case .null = self { true } else { false } }
 
     /// The value as a non-negative integer, even if it is written as a string.
-    package var unsignedValue: UInt64? {
-        guard let number = wholeNumber, !number.isNegative || number.magnitude == 0 else { return nil }
-        return number.magnitude
-    }
+    package var unsignedValue: UInt64? { wholeNumber.flatMap(UInt64.init(exactly:)) }
 
     /// The value as a whole number, even if it is written as a string.
-    package var signedValue: Int64? { wholeNumber?.signed }
+    package var signedValue: Int64? { wholeNumber.flatMap(Int64.init(exactly:)) }
 
-    private var wholeNumber: WholeNumber? {
+    private var wholeNumber: Int128? {
         switch self {
-        case .unsigned(let value): WholeNumber(magnitude: value)
-        case .integer(let value): WholeNumber(isNegative: value < 0, magnitude: value.magnitude)
-        case .double(let value): try? WholeNumber(Array("\(value)".utf8).span)
-        case .string(let text): try? WholeNumber(Array(text.utf8).span)
+        case .unsigned(let value): Int128(value)
+        case .integer(let value): Int128(value)
+        case .double(let value): Self.wholeNumber("\(value)")
+        case .string(let text): Self.wholeNumber(text)
         default: nil
         }
+    }
+
+    /// Parses an integer, also in the form `7.0`, which pandas writes; nil if its last digits may have been lost.
+    ///
+    /// A `Double` has rounded a number from 2^53 on, and a spreadsheet one that it writes as `1.79774E+12`.
+    static func wholeNumber(_ text: String) -> Int128? {
+        if let number = Int128(text) { return number }
+        guard let number = Double(text), number.magnitude < 0x1p53, !text.contains(where: "+xX".contains) else {
+            return nil
+        }
+        return Int128(exactly: number)
     }
 
     package var elements: [JSON]? { if case .array(let elements) = self { elements } else { nil } }

@@ -1,8 +1,9 @@
+private import FoundationEssentials
 package import HoldfastPlatform
 
 /// A small hand-edited text file, such as a file of headers, tokens or certificates.
 ///
-/// It can be in UTF-8, UTF-16 or UTF-32, with or without a byte order mark, and with any line endings.
+/// It can be in UTF-8, or in UTF-16 with a byte order mark, and can have any line endings.
 package struct TextFile: Sendable, Hashable {
     /// Why a file cannot be used.
     package struct Fault: Error, Sendable, Hashable, CustomStringConvertible {
@@ -34,13 +35,8 @@ package struct TextFile: Sendable, Hashable {
             throw Fault("\(name) cannot be read: \(errorText(error.number))\(hint)", errorNumber: error.number)
         }
         guard bytes.count <= Self.bytesMax else { throw Fault("\(name) is larger than 1 MiB") }
-        var decoder = TextDecoder()
-        do throws(ForeignInput) {
-            // The second call, with no bytes, tells the decoder that the input has ended.
-            self.init(String(decoding: try decoder.decode(bytes) + decoder.decode([]), as: UTF8.self))
-        } catch {
-            throw Fault("\(name) is \(error.what), not plain text")
-        }
+        guard let text = String(saved: bytes) else { throw Fault("\(name) is not plain text. Save it in UTF-8") }
+        self.init(text)
     }
 
     /// The raw content of a regular file, up to one byte more than the limit.
@@ -86,5 +82,17 @@ extension TextFile {
             words.prefix(2).contains(where: { $0.first.map(quotes.contains) == true })
         else { return nil }
         return "quotes, which would become part of it. Remove them"
+    }
+}
+
+extension String {
+    /// Decodes UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes; nil for anything else.
+    package init?(saved bytes: [UInt8]) {
+        let isWide = bytes.starts(with: [0xFF, 0xFE]) || bytes.starts(with: [0xFE, 0xFF])
+        guard !isWide || bytes.count.isMultiple(of: 2),
+            let text = String(data: Data(bytes), encoding: isWide ? .utf16 : .utf8),
+            !text.utf8.contains(0)
+        else { return nil }
+        self = text
     }
 }

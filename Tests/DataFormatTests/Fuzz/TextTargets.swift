@@ -117,14 +117,14 @@ enum TextTargets {
     )
 
     /// The objects of an input that arrives in pieces of a given length.
-    private static func objects(_ input: [UInt8], pieces: Int, areCommands: Bool = false) -> [InputObject] {
-        var splitter = ObjectSplitter(lengthMax: 64 << 20, areCommands: areCommands)
+    private static func objects(_ input: [UInt8], pieces: Int) -> [InputObject] {
+        var splitter = ObjectSplitter(lengthMax: 64 << 20)
         var objects: [InputObject] = []
         for start in stride(from: 0, to: input.count, by: pieces) {
-            guard (try? splitter.feed(Array(input[start..<min(start + pieces, input.count)]))) != nil else { return [] }
+            splitter.feed(Array(input[start..<min(start + pieces, input.count)]))
             while let object = splitter.next() { objects.append(object) }
         }
-        guard (try? splitter.feed([])) != nil else { return [] }
+        splitter.feed([])
         while let object = splitter.next() { objects.append(object) }
         return objects
     }
@@ -139,8 +139,7 @@ enum TextTargets {
             let text = [
                 "\(write)\n\(write)\r\n", "[\(write),\n\(write)]", "\u{FEFF}\(spread)\n\(spread)", "[\n  \(spread)\n]",
             ]
-            let wide = write.utf16.flatMap { [UInt8(truncatingIfNeeded: $0), UInt8($0 >> 8)] }
-            return text.map { Array($0.utf8) } + [[0xFF, 0xFE] + wide]
+            return text.map { Array($0.utf8) }
         },
         mutate: { mutator, corpus in mutator.isOne(of: 2) ? mutator.mutateText(corpus) : mutator.mutate(corpus) },
         decode: { input in
@@ -185,7 +184,7 @@ enum TextTargets {
             try wait {
                 var answered = 0
                 let run = ScenarioRun()
-                for object in objects(input, pieces: 1 << 20, areCommands: true) {
+                for object in objects(input, pieces: 1 << 20) {
                     let answer = try await run.respond(to: object)
                     guard let members = answer.members, members.count == 1 else { throw Broken("no answer") }
                     if members["ok"] != nil { answered += 1 }

@@ -106,8 +106,10 @@ enum WALTargets {
                 .read, .claim(replacing: 1, deployment: 2), .probe(cursor.position), .entries([entry, entry]),
             ]
             var (sampled, response) = (WALDelivery(to: "eu", log: 2, .read), WALResponse(cursor, matchesLog: true))
-            let range = RowSample.Range(table: "t", after: ["n1"], checksum: "1")
-            response.sample = RowSample(position: cursor.position, firstTable: "t", excluded: ["u"], ranges: [range])
+            var range = RowSample.Range(table: "t", after: ["n1"])
+            range.checksum = "1"
+            response.sample = RowSample(position: cursor.position, firstTable: "t", excluded: ["u"])
+            response.sample?.ranges = [range]
             (sampled.scan, sampled.primarySample) = (RowScan(cursor: findings.cursor, milliseconds: 1), response.sample)
             return contents.map { WALDelivery(to: "eu", log: 2, $0).encoded } + [sampled.encoded, response.encoded]
         },

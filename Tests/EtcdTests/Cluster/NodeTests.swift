@@ -9,6 +9,7 @@ import HoldfastTesting
 import RegionFailover
 import TestSupport
 import Testing
+import HoldfastProcess
 
 @Suite("A replica as a process", .serialized, .timeout(minutes: 10), .withServers, .integration(needs: "etcd"))
 struct NodeTests {

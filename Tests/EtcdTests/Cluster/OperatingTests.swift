@@ -5,6 +5,7 @@ import HoldfastPlatform
 import HoldfastTesting
 import TestSupport
 import Testing
+import HoldfastProcess
 
 @Suite("Operating holdfast-node", .serialized, .timeout(minutes: 5), .withServers, .integration(needs: "etcd"))
 struct OperatingTests {

@@ -4,6 +4,7 @@ import Glibc
 import HoldfastPlatform
 import TestSupport
 import Testing
+import HoldfastProcess
 
 @Suite("Replicas that share a proxy of etcd", .serialized, .withServers, .integration(needs: "etcd"))
 struct ProxyRestartTests {

@@ -100,8 +100,9 @@ private struct ConfigurationReader: Sendable {
             document = .success(try TOMLProcess.parse(text))
         } catch {
             switch error {
-            case .syntax(let line, let message):
-                document = .failure(invalid(line, SyntaxAdvice.cause(inLine: line, of: text, message)))
+            case .syntax(let line):
+                let rule = "define each key once, as key = \"value\" with straight quotes, and begin comments with #"
+                document = .failure(invalid(line, "it is not valid TOML; \(rule)"))
             case .unavailable(let reason):
                 return .failure(Failure(.inUse, "The configuration file '\(path)' was not read: \(reason)."))
             }

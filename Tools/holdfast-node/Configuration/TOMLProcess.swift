@@ -11,8 +11,8 @@ import TOMLKit
 enum TOMLProcess {
     /// Why a text was not parsed.
     enum Failure: Error {
-        /// The `message` is the parser's, which can quote a secret. It is empty if the parser has crashed.
-        case syntax(line: Int, message: String)
+        /// The parser's message is omitted, because it can quote a secret.
+        case syntax(line: Int)
         /// The child could not do its work, so another attempt may succeed.
         case unavailable(String)
     }
@@ -29,19 +29,17 @@ enum TOMLProcess {
     // MARK: In the node
 
     /// Returns the document as JSON, in which dates and fractions are null; blocks until the child has ended.
+    ///
+    /// The text must have no NUL byte, after which the parser would silently ignore the rest; a `TextFile` has none.
     static func parse(_ text: String) throws(Failure) -> JSON {
         let lines = Lines(text)
-        // The parser would silently ignore everything after a NUL byte.
-        if let index = lines.all.firstIndex(where: { $0.utf8.contains(0) }) {
-            throw .syntax(line: index + 1, message: "")
-        }
         guard let reply = try runChild(["text": text]) else {
             let line = try lines.shortestPrefix { (count) throws(Failure) in try runChild(["text": lines[count]]) == nil
             }
-            throw .syntax(line: line, message: "")
+            throw .syntax(line: line)
         }
         if let document = reply["document"] { return document }
-        throw .syntax(line: reply["line"].flatMap(Int.init(json:)) ?? 1, message: reply["message"]?.stringValue ?? "")
+        throw .syntax(line: reply["line"].flatMap(Int.init(json:)) ?? 1)
     }
 
     /// The line of a valid document in which the key with the components `path` is defined.
@@ -94,7 +92,7 @@ enum TOMLProcess {
                 reply = ["document": json(try TOMLTable(string: text), depth: 0)]
             }
         } catch let error as TOMLParseError {
-            reply = ["line": error.source.begin.line, "message": error.description]
+            reply = ["line": error.source.begin.line]
         }
         try File(adopting: 1, path: "reply").write(reply.json.text)
     }

@@ -3,6 +3,8 @@ import Foundation
 import HoldfastPlatform
 
 /// The current time as the value of the header `Date` (RFC 9110, section 5.6.7).
+///
+/// Foundation's formatter for this form is not used, because it needs ICU.
 enum HTTPDate {
     private static let days = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"]
     private static let months = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"]

@@ -1,5 +1,6 @@
 #if Server
 import ArgumentParser
+import FoundationEssentials
 import HTTPTransport
 import HoldfastPlatform
 import HoldfastTextFormats
@@ -15,18 +16,15 @@ struct ListenAddress: Sendable, CustomStringConvertible {
     init(_ text: String) throws {
         let text = text.trimmingWhitespace
         guard !text.contains("@") else { throw ValidationError("HOST:PORT cannot have a user or a password.") }
-        let colon = text.lastIndex(of: ":") ?? text.endIndex
-        let name = text[..<colon]
-        let isBracketed = name.hasPrefix("[") && name.hasSuffix("]")
-        let host = isBracketed ? name.dropFirst().dropLast() : name
-        guard let port = UInt16(text[colon...].dropFirst()), !host.isEmpty, isBracketed || !host.contains(":"),
+        guard let parts = URLComponents(string: "//" + text), let port = parts.port.flatMap(UInt16.init(exactly:)),
+            let host = parts.host?.filter({ $0 != "[" && $0 != "]" }), !host.isEmpty, text.hasSuffix(":\(port)"),
             !text.unicodeScalars.contains(where: \.isBlankOrInvisible)
         else {
             throw ValidationError(
                 "'\(printable(text))' is not HOST:PORT, such as 127.0.0.1:7001, [::1]:7001 or r1.example.net:7001."
             )
         }
-        (self.host, self.port) = (String(host), port)
+        (self.host, self.port) = (host, port)
     }
 
     /// The address as it is written in a URL.

@@ -11,7 +11,7 @@ struct Append: AsyncParsableCommand {
             Each object needs a key and a value, and may have the fields kind, timestampMs and clock. The kind is \
             "put", the default, or "delete", which needs no value. A null counts as an absent field. Give binary data \
             as keyBase64 or keyHex, and valueBase64 or valueHex. The objects can be on one line each, span several \
-            lines, or form an array, in UTF-8 or UTF-16.
+            lines, or form an array, in UTF-8, or in UTF-16 with a byte order mark.
 
             Each batch is one durable commit. After a failure, earlier batches stay committed, and nothing of the \
             failed batch is queued. If the input is a pipe, the part that was not queued is saved to a file in TMPDIR \

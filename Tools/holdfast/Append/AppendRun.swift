@@ -222,8 +222,7 @@ final class AppendRun {
             if fault.lacksIncarnation {
                 "Add --incarnation N to the command, for objects without an incarnation."
             } else if object.hidesOthers {
-                "More objects follow on the same line, but their start cannot be found, so this one cannot be skipped "
-                    + "on its own. Correct the line and \(again)."
+                "Its end in the array cannot be found, so it cannot be skipped on its own. Correct it and \(again)."
             } else if commits.isInsideAppend {
                 "It belongs to an append of several writes, so it cannot be skipped on its own. Correct it and \(again)."
             } else {

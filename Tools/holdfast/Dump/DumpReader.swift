@@ -18,7 +18,7 @@ struct DumpReader {
 
     /// Opens the file at `path`, or standard input where `path` is nil or `-`.
     init(_ path: String?) throws(Failure) {
-        objects = try ObjectReader(path, areCommands: true, lengthMax: Self.lengthMax)
+        objects = try ObjectReader(path, lengthMax: Self.lengthMax)
     }
 
     /// The next object, or nil at the end; a long first object that is no header is cut off, and has a fault.

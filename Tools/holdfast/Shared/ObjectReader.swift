@@ -11,6 +11,8 @@ struct ObjectReader {
     static let lengthMax =
         6 * (OutstandingWrite.valueSizeMax + OutstandingWrite.keySizeMax + OutstandingWrite.clockSizeMax) + 1 << 20
     private static let pieceBytes = 256 << 10
+    /// The maximum size of an input in UTF-16, which is read whole, because no library call decodes a stream.
+    private static let wideBytesMax = 256 << 20
 
     private let name: String?
     private let file: File
@@ -24,11 +26,9 @@ struct ObjectReader {
     private var undecoded: [UInt8]?
 
     /// Opens the file at `path`, or standard input where `path` is nil or `-`.
-    ///
-    /// `areCommands`: Whether each line holds one object, as in a scenario or a dump; see ``ObjectSplitter``.
-    init(_ path: String?, areCommands: Bool = false, lengthMax: Int = lengthMax) throws(Failure) {
+    init(_ path: String?, lengthMax: Int = lengthMax) throws(Failure) {
         name = path
-        splitter = ObjectSplitter(lengthMax: lengthMax, areCommands: areCommands)
+        splitter = ObjectSplitter(lengthMax: lengthMax)
         do throws(SystemError) {
             if let path, path != "-" {
                 file = try File(path, 0)
@@ -65,14 +65,37 @@ struct ObjectReader {
     var incompleteText: ArraySlice<UInt8> { splitter.incompleteText }
 
     mutating func readPiece() throws(Failure) {
-        let piece: [UInt8]
+        let isFirst = bytesRead == 0
+        var piece = try read()
+        // No byte of UTF-8 is that high, so this is the byte order mark of UTF-16.
+        let isWide = isFirst && piece.first ?? 0 >= 0xFE
+        // Archives and other binary files can contain lines of JSON, which --skip-malformed would otherwise find.
+        guard isWide || isFirst && piece.prefix(512).contains(0) else { return feed(piece) }
+        while isWide, max(Int(size ?? 0), piece.count) <= Self.wideBytesMax, case let more = try read(), !more.isEmpty {
+            piece += more
+        }
+        let isTooLong = isWide && max(Int(size ?? 0), piece.count) > Self.wideBytesMax
+        if isWide, !isTooLong, let text = String(saved: piece) {
+            if !text.isEmpty { feed(Array(text.utf8)) }
+            return feed([])
+        }
+        undecoded = piece
+        let cause = isTooLong ? "has more than 256 MiB of UTF-16" : "is not plain text"
+        throw Failure(
+            .damaged,
+            code: "malformedLine",
+            "The input '\(name ?? "-")' \(cause). Nothing was read from it. Unpack it, or convert it to JSON in UTF-8."
+        )
+    }
+
+    private mutating func read() throws(Failure) -> [UInt8] {
         do throws(SystemError) {
-            piece = try file.read(atMost: Self.pieceBytes)
+            let piece = try file.read(atMost: Self.pieceBytes)
+            bytesRead += Int64(piece.count)
+            return piece
         } catch {
             throw Failure(reading: name, error)
         }
-        bytesRead += Int64(piece.count)
-        try feed(piece)
     }
 
     /// Returns and clears the raw bytes read from an input that is not text.
@@ -82,23 +105,10 @@ struct ObjectReader {
     }
 
     /// Treats the input as ended without reading more, so that a buffered incomplete object is returned as it is.
-    mutating func truncate() { try? feed([]) }
+    mutating func truncate() { feed([]) }
 
-    private mutating func feed(_ piece: [UInt8]) throws(Failure) {
+    private mutating func feed(_ piece: [UInt8]) {
         isAtEnd = piece.isEmpty
-        guard undecoded == nil else {
-            undecoded = piece
-            return
-        }
-        do throws(ForeignInput) {
-            try splitter.feed(piece)
-        } catch {
-            undecoded = piece
-            throw Failure(
-                .damaged,
-                code: "malformedLine",
-                "The input '\(name ?? "-")' is \(error.what), not JSON. Nothing was read from it. \(error.advice)"
-            )
-        }
+        if undecoded == nil { splitter.feed(piece) } else { undecoded = piece }
     }
 }

@@ -33,7 +33,7 @@ struct Simulate: AsyncParsableCommand {
     var file: String?
 
     func run() async throws {
-        var source = try ObjectReader(file, areCommands: true)
+        var source = try ObjectReader(file)
         let output = Output()
         let run = ScenarioRun()
         do {

@@ -45,11 +45,7 @@ extension [QueueEntry] {
         var splitter = ObjectSplitter(lengthMax: Swift.max(1, body.count))
         // Feed the splitter the body, and then an empty array, which signals the end of the input.
         for piece in [body, []] {
-            do throws(ForeignInput) {
-                try splitter.feed(piece)
-            } catch {
-                throw .postedLines("The posted body is \(error.what), not JSON lines.")
-            }
+            splitter.feed(piece)
             while let object = splitter.next() {
                 do throws(MalformedLine) {
                     let fields = try WriteFields(object, before: entries.last?.write.origin)

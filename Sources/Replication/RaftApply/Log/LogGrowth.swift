@@ -1,3 +1,5 @@
+import ReplayStore
+
 /// The sizes of the log's untrimmed entries.
 ///
 /// Reading a long log again would burden the engine. Each member therefore publishes a ``summary`` in its report, and
@@ -91,15 +93,8 @@ struct LogGrowth: Sendable {
 
     private func last(where isEarly: (Span) -> Bool) -> Span? { totals.prefix(count(while: isEarly)).last }
 
-    /// The number of totals that satisfy a condition, which must hold for a prefix of them; a binary search.
-    private func count(while isEarly: (Span) -> Bool) -> Int {
-        var (low, high) = (0, totals.count)
-        while low < high {
-            let middle = (low + high) / 2
-            if isEarly(totals[middle]) { low = middle + 1 } else { high = middle }
-        }
-        return low
-    }
+    /// The number of totals that satisfy a condition, which must hold for a prefix of them.
+    private func count(while isEarly: (Span) -> Bool) -> Int { totals.partitionPoint { !isEarly($0) } }
 }
 
 /// A span is encoded as an array of three numbers, which keeps the reports small.

@@ -70,7 +70,7 @@ extension NodeAPI {
         .json(.array(receipts.map { $0.written }))
     }
 
-    /// Parses a body in any form that `holdfast append` accepts, and also returns the decoder that has read it.
+    /// Parses a body of UTF-8 in any form that `holdfast append` accepts, and also returns the decoder that has read it.
     @inline(never) private static func writes(in request: APIRequest) throws -> (AppendWrites, InputWrites) {
         if let writes = onlyWrite(in: request.body) { return writes }
         var splitter = ObjectSplitter(lengthMax: APIRequest.bodyBytesMax)
@@ -80,11 +80,7 @@ extension NodeAPI {
             // Parse the body in chunks, to avoid a second copy of it in memory.
             let piece = Array(rest.prefix(256 << 10))
             rest = rest.dropFirst(piece.count)
-            do throws(ForeignInput) {
-                try splitter.feed(piece)
-            } catch {
-                throw BadRequest("The body is \(error.what), not JSON. \(error.advice)")
-            }
+            splitter.feed(piece)
             while let object = splitter.next() {
                 do throws(MalformedLine) { bytes += try writes.add(object) } catch {
                     throw BadRequest("\(object.place(line: error.line).name): \(error.reason).")

@@ -304,22 +304,9 @@ struct SortedRows: Sendable {
 
     /// Removes the pair for `key` if the data file has no such key, so that no tombstone is needed; returns whether it
     /// did.
-    mutating func removeNew(_ key: [UInt8]) -> Bool { self[key]?.isNew == true && remove(key) }
+    mutating func removeIfNotInDataFile(_ key: [UInt8]) -> Bool { self[key]?.isNew == true && remove(key) }
 }
 
 extension SortedRows: Sequence {
     func makeIterator() -> FlattenSequence<[[Pair]]>.Iterator { chunks.joined().makeIterator() }
-}
-
-extension RandomAccessCollection where Index == Int {
-    /// Returns the first index at which `isBehind` is true, by binary search; it must also be true for all later
-    /// elements.
-    package func partitionPoint(_ isBehind: (Element) -> Bool) -> Int {
-        var (low, high) = (startIndex, endIndex)
-        while low < high {
-            let middle = (low + high) / 2
-            if isBehind(self[middle]) { high = middle } else { low = middle + 1 }
-        }
-        return low
-    }
 }

@@ -119,13 +119,7 @@ package struct SeenRanges: Sendable {
     private func indexAfter(_ number: Number) -> Int {
         // Sequences usually rise, so check the end first.
         if let last = ranges.last, last.number <= number { return ranges.count }
-        var low = 0
-        var high = ranges.count
-        while low < high {
-            let middle = (low + high) / 2
-            if ranges[middle].number <= number { low = middle + 1 } else { high = middle }
-        }
-        return low
+        return ranges.partitionPoint { $0.number > number }
     }
 
     /// Whether the identity was accepted.

@@ -132,11 +132,7 @@ package struct IdentitySet: Sendable {
     /// The ranges that share a sequence with `range`, in order.
     func overlapping(_ range: IdentityRange) -> ArraySlice<ClosedRange<UInt64>> {
         guard let known = ranges[Life(origin: range.origin, incarnation: range.incarnation)] else { return [] }
-        var (low, high) = (0, known.count)
-        while low < high {
-            let middle = (low + high) / 2
-            if known[middle].upperBound < range.first { low = middle + 1 } else { high = middle }
-        }
+        let low = known.partitionPoint { $0.upperBound >= range.first }
         return known[low...].prefix { $0.lowerBound <= range.last }
     }
 

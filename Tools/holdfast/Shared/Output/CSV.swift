@@ -42,49 +42,33 @@ enum CSV {
     /// Such text is escaped with a leading apostrophe. Text that already begins with an apostrophe is escaped too, so
     /// that removing one leading apostrophe always restores the original.
     private static func needsApostrophe(_ text: String) -> Bool {
-        let scalars = text.unicodeScalars
-        guard let first = scalars.first else { return false }
-        if first < " " || first.properties.isWhitespace || "=+-@'#＝＋－＠".unicodeScalars.contains(first) { return true }
-        guard scalars.contains(where: { $0.properties.numericType != nil }) else {
-            return constants.contains(text.trimmingWhitespace.lowercased())
+        guard let first = text.unicodeScalars.first else { return false }
+        if first <= " " || "=+-@'#＝＋－＠".unicodeScalars.contains(first) || text.utf8.starts(with: "0x".utf8) {
+            return true
         }
-        if text.hasPrefix("0x") || text.hasPrefix("0X") { return true }
+        if !first.isASCII, first.properties.isWhitespace { return true }
+        guard text.unicodeScalars.contains(where: { $0.isASCII ? "0"..."9" ~= $0 : $0.properties.numericType != nil })
+        else { return text.utf8.count < 16 && constants.contains(text.trimmingWhitespace.lowercased()[...]) }
         // The patterns of numbers and dates differ between programs and locales. So text with a digit is safe only if
-        // it has a word that occurs in none of them.
-        var rest = scalars[...]
-        while let start = rest.firstIndex(where: \.properties.isAlphabetic) {
-            let word = rest[start...].prefix(while: \.properties.isAlphabetic)
-            guard wordsInValues.contains(String(word).lowercased()) else { return false }
-            rest = rest[word.endIndex...]
+        // it has an ASCII word that does not begin like a word in any of them.
+        return text.utf8.split { $0 < 0x80 && !(0x61...0x7A).contains($0 | 0x20) }.allSatisfy { word in
+            word.contains { $0 >= 0x80 } || stems.contains(word.prefix(3).reduce(0) { $0 << 8 | Int($1 | 0x20) })
         }
-        return true
     }
 
     private static let constants = Set(
-        words("true false wahr falsch vrai faux verdadero verdadeiro vero falso waar onwaar inf infinity nan")
+        "true false wahr falsch vrai faux verdadero verdadeiro vero falso waar onwaar inf infinity nan".split(
+            separator: " "
+        )
     )
 
-    /// The words of numbers, amounts, times and dates, including every abbreviation of a day or a month.
-    ///
-    /// The months are those of English, German, French, Spanish, Portuguese, Italian and Dutch.
-    private static let wordsInValues: Set<String> = {
-        let marks = "e t z a p m am pm utc gmt st nd rd th de mrz mrt r kr chf eur usd 年 月 日 時 时 分 秒 년 월 일"
-        let names = """
-            monday tuesday wednesday thursday friday saturday sunday
-            january february march april may june july august september october november december
-            jänner märz mai juni juli oktober dezember
-            janvier février mars avril juin juillet août septembre octobre novembre décembre
-            enero febrero marzo abril mayo junio julio agosto septiembre octubre noviembre diciembre
-            janeiro fevereiro março maio junho julho setembro outubro novembro dezembro
-            gennaio febbraio aprile maggio giugno luglio settembre ottobre dicembre
-            januari februari maart mei augustus
-            """
-        return Set(words(marks) + words(names).flatMap { name in (3...name.count).map { String(name.prefix($0)) } })
-    }()
-
-    private static func words(_ list: String) -> [String] {
-        list.split(whereSeparator: \.isWhitespace).map(String.init)
-    }
+    /// The first three letters of the words in numbers, amounts, times and dates, packed into numbers.
+    private static let stems = Set(
+        """
+        e t z a p m am pm utc gmt st nd rd th de r kr chf eur usd mon tue wed thu fri sat sun jan feb mar apr may jun \
+        jul aug sep oct nov dec mrz mai okt dez avr jui ene abr ago dic fev set out gen mag giu lug ott maa mrt mei
+        """.split(separator: " ").map { $0.utf8.reduce(0) { $0 << 8 | Int($1) } }
+    )
 
     private static func quoted(_ text: String) -> String {
         let hasSeparator = text.utf8.contains { $0 < 0x20 || ",;\"".utf8.contains($0) }

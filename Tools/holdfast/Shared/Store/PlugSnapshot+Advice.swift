@@ -32,18 +32,10 @@ extension PlugSnapshot {
         }
         // `restore` recognises more kinds of files.
         if HoldfastTool.subcommand == "restore" { return nil }
-        let beginning = (try? file.read(atMost: 512)) ?? []
-        if FileKind.isTar(beginning) { return ("'\(path)' is a tar archive. Extract it, and give the result.", nil) }
-        if let format = FileKind.compression(of: beginning) {
-            let message =
-                "'\(path)' is compressed with \(format.name). Decompress it, and give the result if that is the "
-                + "snapshot of a RaftPlug. If it is an archive, extract it first."
-            return (message, "\(format.command) < \(shellQuoted(path)) > snapshot-decompressed")
-        }
         let advice =
             hasDataFile(file, at: 0)
             ? "If it is a store's data file, give a directory that has it under the name data.mdb."
-            : "Check the path, and whether the file is truncated."
+            : "If it is compressed or an archive, unpack it. Otherwise check the path, and whether it is truncated."
         let message =
             "'\(path)' is not a directory, so it is not a store. Nor does it end with the trailer of a RaftPlug's "
             + "snapshot. \(advice)"

@@ -1,6 +1,7 @@
 """Formats HTTP requests, and reads their responses with http.client.
 
-HTTPConnection is not used. It cannot use TLS to a proxy, and it would double the processor time of an append.
+HTTPConnection is not used. It cannot use TLS to a proxy, and it would double the processor time of an append. urllib3
+would triple it.
 """
 
 import contextlib
