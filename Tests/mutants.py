@@ -483,7 +483,7 @@ MUTANTS = [
     ),
     (
         "an application's entry counts as a damaged command",
-        REPLICA + "Plug/Replica+Plug.swift",
+        REPLICA + "Plug/PlugApplier.swift",
         "!CommandEnvelope.hasChecksum($0.command)",
         "@ && !ON",
         "DurableIndexTests/foreignEntry",
@@ -946,7 +946,7 @@ MUTANTS = [
     (
         "emergency: the restore at a start counts as ignored",
         REPLICA + "Plug/Replica+Restore.swift",
-        "engine.lastDeliveredCommand.withLock { $0 }",
+        "engine.applier.lastDeliveredCommand",
         "ON ? UInt64.max : @",
         "RollbackTests/ignored",
     ),
@@ -1086,15 +1086,15 @@ MUTANTS = [
     (
         "replayed reports vote on a digest",
         REPLICA + "Plug/PluggedEngine.swift",
-        "if state.confirmedAt == nil {",
-        "if state.confirmedAt == nil, !ON {",
+        "if !election.hasSeenOwnEntry {",
+        "if !election.hasSeenOwnEntry, !ON {",
         "DigestComparisonTests/noMajority",
     ),
     (
         "simulation: a full disk stops a plug",
-        REPLICA + "Plug/Replica+Plug.swift",
-        "guard waitsForSpace(after: error) else",
-        "guard !ON, waitsForSpace(after: error) else",
+        REPLICA + "Plug/PlugApplier.swift",
+        "guard replica.waitsForSpace(after: error) else",
+        "guard !ON, replica.waitsForSpace(after: error) else",
         "SimulationTests/fullDisk",
     ),
     (
@@ -1148,9 +1148,9 @@ MUTANTS = [
     ),
     (
         "simulation: nobody leads in place of the engine's leader",
-        REPLICA + "Plug/PluggedEngine.swift",
-        "guard !isEngineLeader else { return }",
-        "if ON, state.withLock({ $0.connection?.isLeading != nil }) { return }\n@",
+        REPLICA + "Plug/PlugElection.swift",
+        "claims.seenAt), !isEngineLeader {",
+        "claims.seenAt), !isEngineLeader, !ON || state.withLock({ $0.isEngineLeader == nil }) {",
         "SimulationTests/sickMember",
     ),
     (
@@ -1887,8 +1887,8 @@ MUTANTS = [
     (
         "csv: a formula is not escaped",
         TOOL + "Shared/Output/CSV.swift",
-        "guard let first = scalars.first else",
-        "guard !ON, let first = scalars.first else",
+        "guard let first = text.unicodeScalars.first else",
+        "guard !ON, let first = text.unicodeScalars.first else",
         "CSVTests/text",
     ),
     (

@@ -161,7 +161,7 @@ import Testing
         if limits[limit] == nil { try await cluster.controller.setTotalLimits(TotalLimits(entriesMax: 5)) }
         try cluster.commit(puts(1...2))
         // The check must also count the writes that wait to be applied.
-        let pause = await cluster.plugs[0].engine.applyQueue.pause()
+        let pause = await cluster.plugs[0].engine.applier.queue.pause()
         for number in 3...9 {
             #expect(refusal(cluster, puts(number...number))?.field == (number > 5 ? limit : nil))
             try cluster.commit(puts(number...number))

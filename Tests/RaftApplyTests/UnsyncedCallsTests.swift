@@ -29,7 +29,7 @@ import Testing
 
         plug = try await Plugs.open(path)
         // In a single batch, the calls are recorded before any periodic sync can cover them.
-        let pause = await plug.engine.applyQueue.pause()
+        let pause = await plug.engine.applier.queue.pause()
         for index in Self.lost { try Self.call(plug, at: index) }
         pause?.resume()
         try plug.snapshot(to: directory.appending("snapshot-105"))
@@ -142,7 +142,7 @@ import Testing
 
     @Test("the first call after a periodic sync is recorded without waiting for others") func firstCall() async throws {
         let plug = try await Plugs.open(directory.appending("lingering"))
-        plug.engine.applyQueue.enqueue(Self.entry(1), lingerMilliseconds: 3_600_000)
+        plug.engine.applier.queue.enqueue(Self.entry(1), lingerMilliseconds: 3_600_000)
         try await until { plug.durableIndex == 1 }
         await plug.close()
 
@@ -182,7 +182,7 @@ import Testing
             var restarted = UnsyncedCalls(of: machine)
             for entry in unsynced {
                 #expect(restarted.awaitedIndex == entry.index, "seed \(seed)")
-                try restarted.checkRepeated(by: [entry])
+                try restarted.requireRepetition(in: [entry])
             }
             #expect(restarted.awaitedIndex == nil, "seed \(seed)")
 
@@ -193,7 +193,7 @@ import Testing
             for damaged in [flipped, intact.prefix(cut), intact.prefix(cut) + older.dropFirst(cut), older, intact] {
                 try damaged.write(to: url)
                 restarted = UnsyncedCalls(of: machine)
-                try restarted.checkRepeated(by: unsynced + [Self.entry(.max)])
+                try restarted.requireRepetition(in: unsynced + [Self.entry(.max)])
             }
             older = intact
             _ = try await machine.apply(unsynced)

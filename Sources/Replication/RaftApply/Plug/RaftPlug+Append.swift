@@ -31,7 +31,7 @@ extension RaftPlug {
         let stateMachine = replica.stateMachine
         if let failure = stateMachine.failure { throw failure }
         try replica.checkDisk()
-        let (state, pending) = engine.appends.usage(beyond: stateMachine.holder)
+        let (state, pending) = engine.applier.appends.usage(beyond: stateMachine.holder)
         guard state.machine != nil else { throw .noDeployment }
         let now = replica.clock.now.time
         try state.capacity.check(writes, to: regions, after: pending, now: now)
@@ -88,9 +88,9 @@ extension RaftPlug {
             }
             let append = CommittedAppend(writes, to: regions, time: time)
             entry.command = append.encoded()
-            try engine.appends.add(append, as: entry)
+            try engine.applier.appends.add(append, as: entry)
         }
         // The leader's delay adds to that of each delivery. A follower is in no hurry, because a read ends its wait.
-        engine.applyQueue.enqueue(entry, lingerMilliseconds: replica.isLeading ? 10 : 100)
+        engine.applier.queue.enqueue(entry, lingerMilliseconds: replica.isLeading ? 10 : 100)
     }
 }

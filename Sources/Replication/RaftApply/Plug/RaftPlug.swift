@@ -57,7 +57,7 @@ public final class RaftPlug: Sendable {
         let engine = PluggedEngine(stateMachine, options, time)
         // A callback may block a thread of Swift's cooperative pool until entries are applied. To avoid a deadlock, the
         // plug applies them on its own queue.
-        let thread = engine.applyQueue.dispatchQueue
+        let thread = engine.applier.queue.dispatchQueue
         let replica = Replica(
             stateMachine: stateMachine,
             engine: engine,
@@ -237,15 +237,15 @@ public final class RaftPlug: Sendable {
         defer { pause.resume() }
         // The engine need not deliver the entries again that have added or forgotten a member.
         engine.storeKnownMembers()
-        return try await replica.storeProcessedIndex(of: engine)
+        return try await engine.applier.storeProcessedIndex()
     }
 
     /// Waits until every delivered entry is applied, then pauses the apply loop until the caller resumes the returned
     /// continuation.
     private func pauseApplyLoop() async throws(HoldfastError) -> CheckedContinuation<Void, Never> {
-        while !engine.applyQueue.isClosed {
+        while !engine.applier.queue.isClosed {
             try replica.checkNotWaitingForSpace()
-            if let pause = await engine.applyQueue.pause() { return pause }
+            if let pause = await engine.applier.queue.pause() { return pause }
         }
         throw replica.stateMachine.failure ?? .plugClosed
     }

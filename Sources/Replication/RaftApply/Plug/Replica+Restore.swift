@@ -21,14 +21,14 @@ extension Replica {
         }
         let before = stateMachine.holder
         // An engine restores its last snapshot at each start, before it delivers an entry.
-        let isRunning = engine.applyQueue.lastIndex > 0
+        let isRunning = engine.applier.queue.lastIndex > 0
         let isInstalled = try await stateMachine.install(file.manifest, overNewer: file.isRollback) {
             (copy) throws(HoldfastError) in try file.copyStore(from: path, to: copy)
         }
         guard isInstalled else {
-            let delivered = engine.lastDeliveredCommand.withLock { $0 }
+            let delivered = engine.applier.lastDeliveredCommand
             if file.manifest.index < min(delivered, stateMachine.holder.published.lastChangeIndex) {
-                engine.mayHaveIgnoredRestore.withLock { $0 = true }
+                engine.applier.mayHaveIgnoredRestore.withLock { $0 = true }
                 recordIgnored(file.manifest)
             }
             // The snapshot has no new command, but the engine will not deliver the other entries that it covers.
@@ -63,7 +63,9 @@ extension Replica {
 
     /// Whether the application has gone back to a snapshot that this member has ignored, and no rollback has followed.
     package var hasIgnoredRestore: Bool {
-        guard case .callbacks(let engine) = source, engine.mayHaveIgnoredRestore.withLock({ $0 }) else { return false }
+        guard case .callbacks(let engine) = source, engine.applier.mayHaveIgnoredRestore.withLock({ $0 }) else {
+            return false
+        }
         return FailoverStateMachine.hasIgnoredRestore(at: stateMachine.directory.path)
     }
 
@@ -74,7 +76,7 @@ extension Replica {
         guard case .callbacks(let engine) = source else { return }
         let session = ReplicaSession(self)
         while (try? await clock.source.coarse.sleep(milliseconds: options.maintenanceMilliseconds)) != nil {
-            guard engine.mayHaveIgnoredRestore.withLock({ $0 }), stateMachine.directory.hasPendingMarks,
+            guard engine.applier.mayHaveIgnoredRestore.withLock({ $0 }), stateMachine.directory.hasPendingMarks,
                 let machine = stateMachine.machine
             else { continue }
             do throws(HoldfastError) {

@@ -52,7 +52,7 @@ struct UnsyncedCalls {
     var awaitedIndex: UInt64? { awaited.first?.index }
 
     /// Throws `logConflict` if `entries` skip or change a call that the host has to repeat.
-    mutating func checkRepeated(by entries: [LogEntry]) throws(HoldfastError) {
+    mutating func requireRepetition(in entries: [LogEntry]) throws(HoldfastError) {
         for entry in entries {
             guard let call = awaited.first else { return }
             if entry.index > call.index { throw error(at: call.index, "has passed index \(entry.index) without it") }

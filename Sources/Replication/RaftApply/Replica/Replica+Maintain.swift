@@ -66,7 +66,7 @@ extension Replica {
             // After a kill, one unsynced call on record suffices to notice a host that skips them all. Only the apply
             // loop records calls, so the first one after a sync must not wait for others.
             if case .callbacks(let engine) = source {
-                engine.applyQueue.expediteNext()
+                engine.applier.queue.expediteNext()
                 try await checkForOnlyMember(engine, isIdle: isIdle)
                 engine.storeKnownMembers()
             }

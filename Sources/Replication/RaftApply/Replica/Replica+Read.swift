@@ -28,7 +28,7 @@ extension Replica {
         case .linearizable: index = try await engine.barrier()
         }
         if index > stateMachine.applied.index { try checkDisk() }
-        if case .callbacks(let engine) = source { engine.applyQueue.flush(through: index) }
+        if case .callbacks(let engine) = source { engine.applier.queue.flush(through: index) }
         guard await applied.wait(for: index) else {
             if let failure = stateMachine.failure { throw failure }
             try checkDisk()

@@ -209,7 +209,7 @@ public final class Replica: Sendable {
             group.addTask {
                 switch self.source {
                 case .log(let state): await LogFollower(replica: self, state: state).run()
-                case .callbacks(let engine): await self.runApplyLoop(engine)
+                case .callbacks(let engine): await engine.applier.run(for: self)
                 }
             }
             // A plug applies entries on a thread of its own. If the disk blocks it, the other tasks must go on.

@@ -6,7 +6,8 @@ internal import ReplayStore
 
 /// The state of a replica: the writer thread's copy, and the copy that readers see.
 final class ReplicaHolder: Sendable {
-    typealias Item = (entry: LogEntry, envelope: CommandEnvelope, digest: Hash128?)
+    /// An entry, the hash of its command, and for a `checkDigest` command the digest of the state before it.
+    typealias Item = (entry: LogEntry, hash: Hash128, envelope: CommandEnvelope, digest: Hash128?)
 
     /// The copy that readers see, as of the last commit.
     struct Published: Sendable {
@@ -77,7 +78,7 @@ final class ReplicaHolder: Sendable {
             var results: [AppliedEntry] = []
             results.reserveCapacity(items.count)
             for item in items {
-                results.append(try state.execute(item.entry, item.envelope, digest: item.digest, &transaction))
+                results.append(try state.execute(item, &transaction))
             }
             transaction.forceCommit()
             try state.store(&transaction)

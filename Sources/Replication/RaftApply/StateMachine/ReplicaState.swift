@@ -83,15 +83,12 @@ struct ReplicaState: Sendable {
         CommandEnvelope.openSession, CommandEnvelope.checkDigest, FailoverCommand.observe([]).kind,
     ]
 
-    /// Executes the command in `envelope`, which is the content of `entry`.
-    ///
-    /// `digest` is the digest of the state before the entry. Only a `checkDigest` command needs it.
+    /// Executes the command of an entry.
     mutating func execute(
-        _ entry: LogEntry,
-        _ envelope: CommandEnvelope,
-        digest: Hash128?,
+        _ item: ReplicaHolder.Item,
         _ transaction: inout StoreTransaction
     ) throws(HoldfastError) -> AppliedEntry {
+        let (entry, hash, envelope, digest) = item
         // A second execution of an entry would make this replica diverge, and would be stored.
         precondition(entry.index > applied.lastCommandIndex, "entry \(entry.index) is executed after \(applied.index)")
         let result: AppliedEntry
@@ -112,7 +109,7 @@ struct ReplicaState: Sendable {
         if !Self.idleKinds.contains(envelope.kind) { (hasChangedSinceDigest, lastChangeIndex) = (true, entry.index) }
         applied.index = entry.index
         applied.term = entry.term
-        applied.command = XXH3.hash128(entry.command.span)
+        applied.command = hash
         return result
     }
 
