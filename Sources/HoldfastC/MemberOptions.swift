@@ -36,7 +36,7 @@ struct MemberOptions: Sendable {
         guard !given.isEmpty, !given.utf8.contains(0) else { throw JSONError("\"path\" is empty, or has a zero byte") }
         path = given.hasPrefix("/") ? given : "\(directory)/\(given)"
         cluster = Array(try fields.required("cluster", String.self).utf8)
-        guard (1...64).contains(cluster.count) else { throw JSONError("\"cluster\" does not have 1 to 64 bytes") }
+        guard (1...64).contains(cluster.count) else { throw JSONError("\"cluster\" must be 1 to 64 bytes long") }
         name = try fields.required("name")
         // The names of members have the syntax of those of regions.
         guard RegionID(utf8: name.utf8) != nil else {

@@ -39,7 +39,7 @@ package struct RequeueLog: Sendable, Hashable {
 
     /// The log for a copy in which each queue's positions are higher by its `offset`.
     ///
-    /// The traces are the values of `RetainedChanges.requeueTrace` in the source and in the copy. If the rows are not
+    /// The traces are the values of `RetainedChanges.requeueTraceHash` in the source and in the copy. If the rows are not
     /// valid for `oldTrace`, the result says that any entry may have been queued again.
     func shifted(by offset: (_ queue: UInt32) -> UInt64, oldTrace: UInt64, newTrace: UInt64) -> Self {
         guard !fields.isEmpty else { return self }
@@ -87,7 +87,7 @@ package struct RequeueLog: Sendable, Hashable {
 
 extension RetainedChanges {
     /// The current trace of the ``RequeueLog`` in a store with these queues; 0 if nothing was retried or moved.
-    package func requeueTrace(_ rows: [RegionRow]) -> UInt64 {
+    package func requeueTraceHash(_ rows: [RegionRow]) -> UInt64 {
         var bytes = moves.flatMap { $0.encoded() }
         for removal in removals where removal.intent.action == .move { bytes += removal.encoded() }
         let retried = rows.reduce(0) { $0 &+ $1.counters.retried }

@@ -99,12 +99,12 @@ package struct RetainedChanges: Sendable, Hashable {
     ///
     /// The receipts of moves stay, because a mover verifies each one against its source, which can be in any store.
     package mutating func shiftPositions(of queues: [RegionRow], by offset: (_ queue: UInt32) -> UInt64) {
-        let oldTrace = requeueTrace(queues)
+        let oldTrace = requeueTraceHash(queues)
         for (index, removal) in removals.enumerated() {
             removals[index].intent.positions = removal.intent.positions.shifted(by: offset(removal.intent.queue))
         }
         for queue in departures.keys { departures[queue]?.shiftPositions(by: offset(queue)) }
-        requeues = requeues.shifted(by: offset, oldTrace: oldTrace, newTrace: requeueTrace(queues))
+        requeues = requeues.shifted(by: offset, oldTrace: oldTrace, newTrace: requeueTraceHash(queues))
     }
 
     /// Records a restore, and evicts the oldest one if there are too many.

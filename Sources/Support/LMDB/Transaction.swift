@@ -209,7 +209,7 @@ package struct Database: Sendable, Hashable {
     ///
     /// - Throws: `MDB_CORRUPTED` if another pair is the first, or if the value refers to pages of other data. Nothing
     ///   has changed then.
-    package mutating func deleteFirst(_ key: [UInt8], in database: Database) throws(LMDBError) {
+    package mutating func deleteFirst(expecting key: [UInt8], in database: Database) throws(LMDBError) {
         let cursor = try unsafe openCursor(database)
         defer { unsafe mdb_cursor_close(cursor) }
         let pair = unsafe pair(MDB_FIRST, MDB_val(), cursor)

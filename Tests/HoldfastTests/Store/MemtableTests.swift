@@ -61,7 +61,7 @@ import Testing
                 model[key] = nil
             case 1:
                 guard let first = Self.sorted(model).first else { continue }
-                memtable.deleteFirst(first, in: Self.table)
+                memtable.deleteFirst(expecting: first, in: Self.table)
                 model[first] = nil
             case 2:
                 let last = Self.sorted(model).last?.first ?? 0

@@ -126,7 +126,7 @@ private final class Writer: Sendable {
     func run(perSecond: Int) async throws {
         let client = Lock<ControlClient?>(nil)
         let lead = LeadKeeper(region: region, logger: .silent) { request in
-            try await self.ask(ControlMessage("lease", request.members), client).read(Lease.init)
+            try await self.ask(ControlMessage("lease", request.jsonFields), client).read(Lease.init)
         } isDrained: {
             self.outbox.withLock { $0.isEmpty }
         }

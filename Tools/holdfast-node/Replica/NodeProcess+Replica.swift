@@ -43,7 +43,7 @@ extension NodeProcess {
         )
         try await closing(log.close) {
             let replica = retention.replica(name, logger, executor)
-            let identity = try await connect(to: cluster, replica)
+            let identity = try await waitForIdentity(of: cluster, replica)
             let machine = try await openStateMachine(of: log, identity: identity, replica)
             try await closing(machine.close) {
                 try await serve(machine, cluster, replica)
@@ -102,7 +102,7 @@ extension NodeProcess {
     /// Returns the cluster ID of the log, and serves reads of the local state for as long as etcd does not respond.
     ///
     /// The replica itself does not run meanwhile, so it writes nothing to a log that may turn out to be another one.
-    private func connect(to cluster: ClusterOnEtcd, _ options: ReplicaOptions) async throws -> [UInt8] {
+    private func waitForIdentity(of cluster: ClusterOnEtcd, _ options: ReplicaOptions) async throws -> [UInt8] {
         let log = cluster.log
         if let stored = FailoverStateMachine.storedCluster(at: directory + "/replica") { log.expect(stored) }
         if let identity = await withTimeout(milliseconds: 1000, { try? await log.identity().cluster }) {

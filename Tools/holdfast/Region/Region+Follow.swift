@@ -58,7 +58,7 @@ extension Region {
             return switch format.format ?? .table {
             case .table: ["\(lead.region) leads in epoch \(lead.epoch)"]
             case .csv: (isFirst ? [CSV.header(fields)] : []) + [CSV.line(fields)]
-            case .json, .jsonl: [lead.members.json.line]
+            case .json, .jsonl: [lead.jsonFields.json.line]
             }
         }
 

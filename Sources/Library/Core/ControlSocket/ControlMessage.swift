@@ -54,7 +54,7 @@ package struct ControlMessage: Sendable {
         switch content {
         case .none: break
         case .writes(let writes): add(writes, endingAppendAt: \.endsAppend) { $0.members(.base64) }
-        case .new(let writes): add(writes, endingAppendAt: \.endsAppend) { $0.members }
+        case .new(let writes): add(writes, endingAppendAt: \.endsAppend) { $0.jsonFields }
         case .entries(let entries):
             guard let region = try? members.required("region", RegionID.self) else { break }
             let hasBoundaries = (try? members.optional("continues")) == true
@@ -155,7 +155,7 @@ struct MessageBuffer {
 }
 
 extension NewWrite {
-    fileprivate var members: [(String, JSON)] {
+    fileprivate var jsonFields: [(String, JSON)] {
         let bytes = [("key", key), ("value", value), ("clock", clock)].flatMap(ValueForm.base64.members)
         return [("kind", kind.name.json), ("timestampMs", timestamp.json)] + bytes
     }

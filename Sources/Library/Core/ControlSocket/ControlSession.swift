@@ -43,11 +43,11 @@ package final class ControlSession: Sendable {
         guard let target = target() else { throw HoldfastError.serviceEnds }
         try check(request)
         switch request.kind {
-        case "append": return ControlMessage("ok", try await append(request, target).members)
-        case "wal-append": return ControlMessage("ok", try await target.appendToWAL(request).members)
+        case "append": return ControlMessage("ok", try await append(request, target).jsonFields)
+        case "wal-append": return ControlMessage("ok", try await target.appendToWAL(request).jsonFields)
         case "batch": return try await claimBatch(request.members, target)
         case "retry-dead" where try !request.members.flag("force"): return try await retry(request.members, target)
-        case "fail", "switchover": return ControlMessage("ok", try await changeLead(request, target, report).members)
+        case "fail", "switchover": return ControlMessage("ok", try await changeLead(request, target, report).jsonFields)
         default: return ControlMessage("ok", try await result(of: request, target))
         }
     }
@@ -63,9 +63,9 @@ package final class ControlSession: Sendable {
         case "lease":
             let lease = try LeaseRequest(fields)
             if let epoch = try fields.epoch() { try await target.checkEpoch(epoch) }
-            return try await target.lease(lease).members
+            return try await target.lease(lease).jsonFields
         case "lead":
-            return try await target.lead(after: try fields.optional("after"), within: try fields.wait()).members
+            return try await target.lead(after: try fields.optional("after"), within: try fields.wait()).jsonFields
         case "sync": return try await target.sync(fields, within: try fields.wait())
         case "configure": return ["events": try await configure(fields, target)]
         case "create": return ["created": try await DeploymentChange(fields.json, changing: nil).create(on: target)]
@@ -91,7 +91,7 @@ package final class ControlSession: Sendable {
             let before = target.now
             try await target.acceptClock()
             return ["beforeMs": before, "nowMs": target.now]
-        default: return try await perform(try FailoverCommand(request, now: target.now), fields, target).members
+        default: return try await perform(try FailoverCommand(request, now: target.now), fields, target).jsonFields
         }
     }
 
@@ -162,7 +162,7 @@ package final class ControlSession: Sendable {
             try await target.perform(command, if: context)
         }
         return switch outcome {
-        case .done(let result): ControlMessage("ok", ["count": result.retried] + JSONFields(result.members))
+        case .done(let result): ControlMessage("ok", ["count": result.retried] + JSONFields(result.jsonFields))
         case .refused(let refusal):
             ControlMessage("error", ["code": refusal.code, "region": region, "message": refusal.message(region)])
         }
@@ -298,7 +298,7 @@ package final class ControlSession: Sendable {
             guard head.entries.isEmpty, left > 0, !Task.isCancelled else {
                 let sent = SentBatch(queue: head.queue, entries: UInt32(head.entries.count), goneBefore: head.gone)
                 let members: JSONFields = [
-                    "region": region, "epoch": target.store.epoch, "batch": sent.members,
+                    "region": region, "epoch": target.store.epoch, "batch": sent.jsonFields,
                     "continues": continues ? true : nil,
                 ]
                 return ControlMessage("ok", members, .entries(head.entries))
@@ -349,7 +349,7 @@ extension Health {
         return [
             "canServe": canServe, "isGood": isGood, "epoch": epoch, "actingPrimary": actingPrimary,
             "concerns": concerns, "notices": notices.isEmpty ? nil : notices,
-            "regions": rows, "lease": outbox?.members,
+            "regions": rows, "lease": outbox?.jsonFields,
         ]
     }
 }

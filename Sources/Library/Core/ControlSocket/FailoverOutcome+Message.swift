@@ -7,7 +7,7 @@ package import ReplayStore
 
 extension FailoverOutcome {
     /// The outcome as the JSON fields of an `ok` response on the control socket.
-    var members: JSONFields {
+    var jsonFields: JSONFields {
         switch self {
         case .done, .drained, .refused: [:]
         case .events(let events): ["events": events]
@@ -59,7 +59,7 @@ extension FailoverOutcome {
 }
 
 extension SentBatch {
-    var members: JSONFields {
+    var jsonFields: JSONFields {
         [
             "queue": queue, "entries": entries, "goneBefore": goneBefore, "resyncs": report?.resyncs,
             "confirmed": report?.confirmed?.text, "address": report?.address, "heldBackAt": report?.heldBackAt,
@@ -97,7 +97,7 @@ extension ParkedEntries {
 }
 
 extension DeadLetterSelection {
-    func members(_ region: RegionID) -> JSONFields {
+    func jsonFields(_ region: RegionID) -> JSONFields {
         switch self {
         case .all: ["region": region, "all": true]
         case .positions(let positions): ["region": region, "positions": positions.sorted()]

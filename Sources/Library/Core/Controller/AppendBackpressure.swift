@@ -110,7 +110,7 @@ final class AppendBackpressure: Sendable {
 
     /// Waits for the call's turn, and tries it once.
     ///
-    /// Returns nil if there was no room. With any other outcome, the call has left its list.
+    /// Returns nil if there was no room. After a success or an error, the call no longer waits in any list.
     private func attemptInTurn(_ waiter: Waiter, _ attempt: Attempt) async throws(HoldfastError) -> [AppendReceipt]? {
         do throws(HoldfastError) {
             let receipts = try await attempt(try await waitForTurn(waiter))
@@ -154,7 +154,7 @@ final class AppendBackpressure: Sendable {
         // Take the list out of the dictionary, so that changing it does not copy it.
         var watched = state.lists.removeValue(forKey: region) ?? WatchedList(list: WaitList(region: region))
         let value = change(&watched.list)
-        let transfers = watched.list.removeTransfers()
+        let transfers = watched.list.removeWaitersForOtherLists()
         // Waking under the lock cannot deadlock, because no cancellation handler takes it.
         for waiter in startRoundIfDue(&watched, of: region) { waiter.wakeUps.wakeAll() }
         if watched.list.first != nil { state.lists[region] = watched }

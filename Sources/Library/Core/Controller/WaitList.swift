@@ -82,7 +82,7 @@ struct WaitList: Sendable {
     ///
     /// Each takes along the later waiters that need room there too. Spread over two lists, they would retry
     /// independently, and overtake each other.
-    mutating func removeTransfers() -> [RegionID?: [Waiter]] {
+    mutating func removeWaitersForOtherLists() -> [RegionID?: [Waiter]] {
         guard hasTransfers, turns.isEmpty else { return [:] }
         hasTransfers = false
         var transfers: [RegionID?: [Waiter]] = [:]

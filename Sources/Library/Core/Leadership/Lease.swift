@@ -14,7 +14,7 @@ public struct Lead: Sendable, Hashable {
 
     package init(_ machine: FailoverMachine) { self.init(region: machine.actingPrimary, epoch: machine.epoch) }
 
-    package var members: JSONFields { ["actingPrimary": region, "epoch": epoch] }
+    package var jsonFields: JSONFields { ["actingPrimary": region, "epoch": epoch] }
 
     package init(_ members: JSONFields) throws(JSONError) {
         self.init(region: try members.required("actingPrimary"), epoch: try members.required("epoch"))
@@ -59,7 +59,7 @@ public struct LeaseRequest: Sendable, Hashable {
         self.outbox = outbox
     }
 
-    package var members: JSONFields {
+    package var jsonFields: JSONFields {
         [
             "region": region, "process": process, "drained": drained, "waitsForBacklog": waitsForBacklog ? nil : false,
             "epochSeen": epochSeen, "cluster": outbox?.cluster, "nonce": outbox?.nonce,
@@ -141,12 +141,12 @@ public struct Lease: Sendable, Hashable {
         )
     }
 
-    package var members: JSONFields {
+    package var jsonFields: JSONFields {
         let more: JSONFields = [
             "validMs": validMilliseconds, "againMs": againMilliseconds, "closing": closing, "asksDrained": asksDrained,
             "backlog": backlog,
         ]
-        return JSONFields(lead.members.all + more.all)
+        return JSONFields(lead.jsonFields.all + more.all)
     }
 
     package init(_ members: JSONFields) throws(JSONError) {

@@ -16,7 +16,7 @@ package struct OutboxStatus: Sendable, Hashable {
         [(.leaseHeld, lease.isHeld), (.leaseWaitsForBacklog, lease.waitsForBacklog)]
     }
 
-    var members: JSONFields {
+    var jsonFields: JSONFields {
         [
             "controller": controller, "held": lease.isHeld, "waitsForBacklog": lease.waitsForBacklog,
             "actingPrimary": lease.lead?.region, "epoch": lease.lead?.epoch, "failure": lease.failure,

@@ -329,7 +329,7 @@ extension ControlMessage {
                 ["region": region, "position": failure.position, "atMs": failure.at, "text": failure.text]
             )
         case .acknowledge(let region, let through, let batch, let epoch):
-            self.init("ack", ["region": region, "through": through, "batch": batch?.members, "epoch": epoch])
+            self.init("ack", ["region": region, "through": through, "batch": batch?.jsonFields, "epoch": epoch])
         case .take(let region, let place):
             self.init("take", ["region": region, "queue": place.queue, "through": place.position])
         case .dropExcess(let region): self.init("drop-excess", ["region": region])
@@ -349,9 +349,9 @@ extension ControlMessage {
                 "reason": entries.reason,
             ]
             self.init("park", members)
-        case .retryDead(let region, let selection, _): self.init("retry-dead", selection.members(region))
-        case .dropDead(let region, let selection, _): self.init("drop-dead", selection.members(region))
-        case .remove(let step): self.init("remove", step.members)
+        case .retryDead(let region, let selection, _): self.init("retry-dead", selection.jsonFields(region))
+        case .dropDead(let region, let selection, _): self.init("drop-dead", selection.jsonFields(region))
+        case .remove(let step): self.init("remove", step.jsonFields)
         case .setLease(let milliseconds): self.init("set-lease", ["leaseMs": milliseconds])
         case .wal(.reset(let log, _)): self.init("wal-reset", ["log": log])
         case .wal(.skip(let region)): self.init("wal-skip", ["region": region])

@@ -26,7 +26,7 @@ package struct GuardedRetry: Sendable {
         package var warning: String?
 
         /// The fields of a response, apart from the number of retried dead letters.
-        package var members: [(String, JSON)] {
+        package var jsonFields: [(String, JSON)] {
             let count = undecided.isEmpty ? nil : undecided.count
             return (["dropped": dropped, "undecided": count, "orderWarning": warning] as JSONFields).all
         }

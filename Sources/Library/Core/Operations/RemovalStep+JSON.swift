@@ -8,7 +8,7 @@ internal import ReplayStore
 extension RemovalStep {
     static let names = ["action", "region", "queue", "positions", "selected", "target", "reason", "selective"]
 
-    var members: JSONFields {
+    var jsonFields: JSONFields {
         func pair(_ range: ClosedRange<UInt64>) -> [UInt64] { [range.lowerBound, range.upperBound] }
         return [
             "action": intent.action.name, "region": intent.region, "queue": intent.queue,

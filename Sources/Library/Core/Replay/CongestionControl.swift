@@ -254,7 +254,7 @@ struct CongestionControl: Sendable {
 
     /// Records a prompt refusal, and returns the wait before the retry, in milliseconds.
     ///
-    /// `retryAfter`: The delay that the region has demanded; nil if the refusal may also mean that it is down.
+    /// `retryAfter`: The delay that the region has demanded; nil for a response that a gateway could also send for a region that is down.
     mutating func refused(entries: Int, bytes: Int = 0, retryAfter: Int64?, at now: Int64) -> Int64 {
         let size = SizeLimit.size(entries: entries, bytes: bytes)
         // The first refusal of a small batch more probably concerns the number of requests.

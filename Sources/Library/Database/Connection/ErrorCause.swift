@@ -39,12 +39,12 @@ extension ReplicatedDatabase.Backend {
     /// Classifies the first of these errors that comes from the driver; the application's own errors are final.
     private func driverCause(among errors: [any Error]) async -> ErrorCause {
         if let causeByCode { return errors.lazy.compactMap(causeByCode).first ?? .write }
-        guard let format = await driverFormat() else { return .failure }
+        guard let format = await probeErrorFormat() else { return .failure }
         return errors.lazy.compactMap(format.cause(of:)).first ?? .write
     }
 
     /// Learns the format of the driver's errors from an example; nil if the task was cancelled.
-    private func driverFormat() async -> ErrorFormat? {
+    private func probeErrorFormat() async -> ErrorFormat? {
         if let known = errorFormat.withLock({ $0 }) { return known }
         do {
             _ = try await connection(ErrorFormat.failingStatement)

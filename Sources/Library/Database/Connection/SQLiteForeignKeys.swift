@@ -86,15 +86,15 @@ struct SQLiteForeignKeys {
     /// SQLite's count of violations decides that, and not the rows. An orphan that is older than the transaction does
     /// not prevent its commit. Dropping a parent table or changing `defer_foreign_keys` can, even if no orphan remains.
     private func checkDeferred(isMigration: Bool, defersAll: Bool, inlineScanResult: String) async throws {
-        func scanNow() async throws -> String {
+        func listViolations() async throws -> String {
             try await query("SELECT \(orphanScan(allTables: defersAll))").first ?? ""
         }
         if let hasViolations = backend.hasDeferredViolations {
             guard try await hasViolations() else { return }
-            throw DeferredConstraintViolation(table: try await scanNow())
+            throw DeferredConstraintViolation(table: try await listViolations())
         }
         // Finding out the count with SQL makes SQLite read its schema again, which costs more than a short scan.
-        let table = isMigration || defersAll ? try await scanNow() : inlineScanResult
+        let table = isMigration || defersAll ? try await listViolations() : inlineScanResult
         if isMigration || !table.isEmpty || defersAll && !deferredTables.isEmpty,
             try await blocksCommit() ?? !table.isEmpty
         {

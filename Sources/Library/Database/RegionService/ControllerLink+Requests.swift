@@ -7,7 +7,7 @@ internal import ReplayStore
 
 extension ControllerLink {
     func lease(_ request: LeaseRequest) async throws -> Lease {
-        try await call(ControlMessage("lease", request.members)).read(Lease.init)
+        try await call(ControlMessage("lease", request.jsonFields)).read(Lease.init)
     }
 
     /// Looks up the primary; unlike a lease request, this is no heartbeat.

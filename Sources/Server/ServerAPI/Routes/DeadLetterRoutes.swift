@@ -108,7 +108,7 @@ private struct DeadLetterRequest {
         }
         switch outcome {
         case .done(let result):
-            return try await response(JSONFields([("retried", result.retried.json)] + result.members), store)
+            return try await response(JSONFields([("retried", result.retried.json)] + result.jsonFields), store)
         case .refused(let refusal): throw BadRequest(refusal.message(region), 409, refusal.code)
         }
     }

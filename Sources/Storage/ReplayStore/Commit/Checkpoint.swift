@@ -84,7 +84,7 @@ struct Checkpoint: ~Copyable {
     private mutating func write(_ changes: Memtable.Changes, _ table: Table) throws(LMDBError) {
         let database = try openOrCreateDatabase(table)
         if changes.isCleared { try lmdb.removeAll(in: database) }
-        for key in changes.deletedFromFront { try lmdb.deleteFirst(key, in: database) }
+        for key in changes.deletedFromFront { try lmdb.deleteFirst(expecting: key, in: database) }
         for pair in changes.rows {
             if let value = pair.value {
                 try lmdb.put(pair.key, value.span, in: database)

@@ -63,7 +63,7 @@ struct Memtable: Sendable {
         }
 
         fileprivate mutating func delete(_ key: [UInt8]) {
-            if appended.remove(key) || rows.removeNew(key) { return }
+            if appended.remove(key) || rows.removeIfNotInDataFile(key) { return }
             if isCleared { _ = rows.remove(key) } else { set(SortedRows.Pair(key: key, value: nil)) }
         }
     }
@@ -100,7 +100,7 @@ struct Memtable: Sendable {
         case .add: put(change.value, key: key, in: table, isNew: true)
         case .append: append(change.value, key: key, to: table)
         case .delete: delete(key, in: table)
-        case .deleteFirst: deleteFirst(key, in: table)
+        case .deleteFirst: deleteFirst(expecting: key, in: table)
         case .make: createTable(table)
         case .clear: clear(table)
         }
@@ -140,12 +140,12 @@ struct Memtable: Sendable {
     ///
     /// Such deletions are recorded in the list `deletedFromFront` instead of as tombstones, so that a scan can skip all
     /// of them at once.
-    mutating func deleteFirst(_ key: [UInt8], in table: Table) {
+    mutating func deleteFirst(expecting key: [UInt8], in table: Table) {
         guard deletesInPhysicalOrder(key, in: table) else { return delete(key, in: table) }
         tables[indexOrInsert(table)].changes.deletedFromFront.append(key)
     }
 
-    /// Whether ``deleteFirst(_:in:)`` would record the deletion in `deletedFromFront`, which removes the data file's
+    /// Whether ``deleteFirst(expecting:in:)`` would record the deletion in `deletedFromFront`, which removes the data file's
     /// first pair by its position; otherwise it deletes by key.
     func deletesInPhysicalOrder(_ key: [UInt8], in table: Table) -> Bool {
         guard let changes = self[table] else { return true }

@@ -21,7 +21,7 @@ package struct NewerWrites {
 
     package mutating func record(_ key: [UInt8], age: WriteAge) {
         guard var known = newest[key] else { return }
-        if !known.indices.contains(where: { known[$0].mergeEvidence(age) }) { known.append(age) }
+        if !known.indices.contains(where: { known[$0].mergeIfComparable(age) }) { known.append(age) }
         newest[key] = known
     }
 

@@ -13,7 +13,7 @@ enum RequeueValidity {
 extension StoreView {
     /// `kept` and `rows` are this view's retained changes, and the rows of all its regions.
     func requeueValidity(_ kept: RetainedChanges, _ rows: [RegionRow]) -> RequeueValidity {
-        let trace = kept.requeueTrace(rows)
+        let trace = kept.requeueTraceHash(rows)
         do {
             let single = try row(RequeueLog.singleRowKey, in: .superblock)
             if let single, let runs = try RequeueLog.runs(inSingleRow: single.span, trace: trace) {

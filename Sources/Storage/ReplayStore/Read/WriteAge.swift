@@ -109,7 +109,7 @@ package struct WriteAge: Sendable {
     }
 
     /// Raises each piece of evidence to that of `other`; returns false if the two have different kinds of evidence.
-    mutating func mergeEvidence(_ other: Self) -> Bool {
+    mutating func mergeIfComparable(_ other: Self) -> Bool {
         guard identity?.origin == other.identity?.origin, identity?.incarnation == other.identity?.incarnation,
             place?.store == other.place?.store, place?.queue == other.place?.queue,
             place?.isFirst == other.place?.isFirst, present?.queue == other.present?.queue,

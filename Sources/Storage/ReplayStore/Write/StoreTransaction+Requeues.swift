@@ -196,7 +196,7 @@ extension StoreTransaction {
 
     private mutating func storeRequeueTrace() throws(HoldfastError) {
         guard case .valid(let stored) = core.requeues else { preconditionFailure("the rows were not rewritten") }
-        let trace = core.history.retained.requeueTrace(core.queues.values.map(\.row))
+        let trace = core.history.retained.requeueTraceHash(core.queues.values.map(\.row))
         guard trace != stored, trace != 0 || stored != nil || core.running.requeuesChanged else { return }
         if stored == nil { try put(RequeueLog.invalidSingleRow, key: RequeueLog.singleRowKey, in: .superblock) }
         try put([UInt8](bigEndian: trace), key: RequeueLog.traceKey, in: .superblock)

@@ -213,7 +213,7 @@ struct SalvagedRows {
             }
         }
         pendingLeaves = []
-        func age(_ page: [[UInt8]: [UInt8]]) -> (epoch: UInt64, event: UInt64, time: Int64) {
+        func recency(_ page: [[UInt8]: [UInt8]]) -> (epoch: UInt64, event: UInt64, time: Int64) {
             let fields = page[Key.controller(ControllerRows.Name.time.rawValue)]
             let time = fields.flatMap { fields in try? ControllerRows.time(decoding: fields.span).0 }
             // Order the pages by epoch and event counter, which only increase, and only then by time, which can go
@@ -221,7 +221,7 @@ struct SalvagedRows {
             return (page.number(.epoch) ?? 0, page.number(.events) ?? 0, time?.milliseconds ?? .min)
         }
         let pages = controllerPages.sorted { $0.key < $1.key }.map(\.value)
-        for page in pages.sorted(by: { age($0) > age($1) }) {
+        for page in pages.sorted(by: { recency($0) > recency($1) }) {
             controller.merge(page) { newest, _ in newest }
         }
         controllerPages = [:]
@@ -355,11 +355,11 @@ struct SalvagedRows {
 extension RegionRow {
     /// Whether the row is from a later commit than another row of its region.
     fileprivate func isNewer(than other: RegionRow) -> Bool {
-        func age(_ row: RegionRow) -> [UInt64] {
+        func recency(_ row: RegionRow) -> [UInt64] {
             let left = [row.counters.acknowledged, row.counters.drained, row.counters.dropped, row.counters.lost]
             return [UInt64(row.number), row.nextPosition, row.headPosition, left.reduce(0, &+), row.counters.retried]
         }
-        return age(other).lexicographicallyPrecedes(age(self))
+        return recency(other).lexicographicallyPrecedes(recency(self))
     }
 }
 

@@ -26,7 +26,7 @@ package enum StoreRecover {
         package var dead: UInt64 = 0
         /// The positions of queued entries and of parked ones that could not be read.
         package var lost: [ClosedRange<UInt64>] = []
-        /// The number of entries that left the queue or were dead letters, and that no row accounts for.
+        /// The number of past entries for which no readable row says whether they were delivered, dropped or parked.
         package var unaccounted: UInt64 = 0
         /// Whether some recovered entries may have been acknowledged before, because the region's row is unreadable or
         /// from an older commit.

@@ -75,7 +75,7 @@ enum ControllerCall: Sendable {
                 return (before, before, [])
             }
         } catch {
-            throw HoldfastError(code: .damaged, message: "The controller contradicts itself: \(error)")
+            throw HoldfastError(code: .damaged, message: "The controller's state violates an invariant: \(error)")
         }
     }
 
