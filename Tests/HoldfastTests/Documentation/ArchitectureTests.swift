@@ -26,8 +26,11 @@ import Testing
         for name in named { #expect(known.contains(name), "there is no \(name)") }
         // The pictures name files without their ending.
         let pictures = article.components(separatedBy: "```").enumerated().filter { $0.offset % 2 == 1 }.map(\.element)
-        #expect(pictures.count == 3)
-        for picture in pictures {
+        #expect(pictures.count == 4)
+        for name in pictures.filter({ $0.hasPrefix("text") }).flatMap({ $0.matches(of: /\b[A-Z]\w{2,}/) }) {
+            #expect(article.contains("`\(name.output)`"), "there is no module \(name.output)")
+        }
+        for picture in pictures where !picture.hasPrefix("text") {
             let types = picture.matches(of: /\b[A-Z][a-z]+(?:\+?[A-Z][a-z]+)*\b/).map { String($0.output) }
             #expect(types.count > 6)
             for name in types { #expect(known.contains("\(name).swift"), "there is no \(name).swift") }
