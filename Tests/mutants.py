@@ -1887,8 +1887,8 @@ MUTANTS = [
     (
         "csv: a formula is not escaped",
         TOOL + "Shared/Output/CSV.swift",
-        "guard let first = text.unicodeScalars.first else",
-        "guard !ON, let first = text.unicodeScalars.first else",
+        "case .text: needsApostrophe(text)",
+        "case .text: !ON && needsApostrophe(text)",
         "CSVTests/text",
     ),
     (

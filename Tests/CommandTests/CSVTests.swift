@@ -25,6 +25,21 @@ import Testing
         for (_, cell) in cells { #expect(output.contains("Z,\(cell),\(cell)\n"), "\(cell)") }
     }
 
+    @Test("records and get print the same cells", arguments: ["none", "len-hash", "utf8", "hex"])
+    func sameCells(values: String) throws {
+        let store = try ToolStore()
+        let lines = [
+            #"{"key":"true","value":"a;b"}"#, #"{"keyHex":"ff00","kind":"delete"}"#, #"{"key":"é ","value":"1"}"#,
+        ]
+        try store.run("append", "--region", "eu", input: lines.joined(separator: "\n"))
+        let options = ["--region", "eu", "--values", values, "--format", "csv"]
+        let listed = try Tool.run(["records", store.path] + options).lines
+        for position in 1...3 {
+            let single = try Tool.run(["get", store.path, "--position", "\(position)"] + options).lines
+            #expect(single == [listed[0], listed[position]])
+        }
+    }
+
     @Test("an integer is text if a spreadsheet would round it") func longNumbers() throws {
         let store = try ToolStore()
         let line = #"{"origin":"us","incarnation":9007199254740993,"sequence":999999999999999,"key":"k","value":"v"}"#

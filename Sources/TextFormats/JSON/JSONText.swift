@@ -5,7 +5,7 @@ internal import HoldfastBytes
 
 extension [UInt8] {
     /// Adds a whole number in decimal digits.
-    mutating func append(decimal value: UInt64) {
+    package mutating func append(decimal value: UInt64) {
         var digits = InlineArray<20, UInt8>(repeating: 0)
         var (start, rest) = (20, value)
         repeat {

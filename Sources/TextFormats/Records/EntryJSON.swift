@@ -1,6 +1,7 @@
 internal import HoldfastBytes
 package import RegionFailover
 package import ReplayFormat
+package import ReplayStore
 
 /// The form in which keys and values are printed.
 package enum ValueForm: String, CaseIterable, Sendable {
@@ -33,7 +34,28 @@ extension QueueEntry {
     }
 }
 
+extension DeadLetter {
+    /// The dead letter as a JSON object, with its value encoded in `form`.
+    package func json(_ form: ValueForm) -> JSON {
+        var object = ObjectText(capacity: 400 + 2 * write.rawBytes)
+        object.add(.region) { $0.append(quoting: region.rawValue) }
+        object.add(.position) { $0.append(decimal: position) }
+        object.add(.cause) { $0.append(quoting: causeName) }
+        object.add(.attempts) { $0.append(decimal: UInt64(attempts)) }
+        object.add(.parkedAtMs) { $0.append(decimal: parkedAt.milliseconds) }
+        object.add(.enqueuedAtMs) { $0.append(decimal: enqueuedAt.milliseconds) }
+        object.add(.reason) { $0.append(quoting: reason) }
+        write.addMembers(to: &object, form)
+        return object.json()
+    }
+}
+
 extension OutstandingWrite {
+    /// The form in which a table shows the key, which is text wherever possible.
+    package func keyForm(beside form: ValueForm) -> ValueForm {
+        isText(key.span) ? .utf8 : form.carriesBytes ? form : .lengthAndHash
+    }
+
     package func members(_ form: ValueForm) -> [(String, JSON)] {
         var list = FieldList()
         addMembers(to: &list, form)
@@ -75,18 +97,23 @@ extension ValueForm {
     /// The text for `bytes` in a table's cell.
     package func text(_ bytes: [UInt8]) -> String {
         var text: [UInt8] = []
+        appendText(for: bytes, to: &text)
+        return String(decoding: text, as: UTF8.self)
+    }
+
+    package func appendText(for bytes: [UInt8], to text: inout [UInt8]) {
         switch self {
         case .none: break
         case .lengthAndHash:
-            text.append(contentsOf: "\(bytes.count) B ".utf8)
+            text.append(decimal: UInt64(bytes.count))
+            text.append(contentsOf: " B ".utf8)
             text.append(hexadecimal: XXH3.hash64(bytes.span))
         case .hex: text.append(hexadecimal: bytes.span)
-        case .utf8 where isText(bytes.span): text = bytes
+        case .utf8 where isText(bytes.span): text += bytes
         case .utf8, .base64:
             if self == .utf8 { text.append(contentsOf: "base64:".utf8) }
             text.append(base64: bytes.span)
         }
-        return String(decoding: text, as: UTF8.self)
     }
 }
 

@@ -15,9 +15,10 @@ package func printable(_ text: String, keepingLines: Bool = false) -> String {
 }
 
 /// Whether `text` has only printable ASCII characters.
-package func isPlain(_ text: String) -> Bool {
+package func isPlain(_ text: String) -> Bool { isPrintableASCII(text.utf8.span) }
+
+package func isPrintableASCII(_ bytes: Span<UInt8>) -> Bool {
     // The loop is branch-free, so that the compiler can vectorise it.
-    let bytes = text.utf8.span
     var others: UInt8 = 0
     for index in 0..<bytes.count { others |= bytes[index] &- 0x20 < 0x5F ? 0 : 1 }
     return others == 0

@@ -32,7 +32,8 @@ extension DeadLetterQueue {
                 return false
             }
             guard let found else { return try selection.checkLetters([], region, argument.store) }
-            try format.forObject.print(found.fields(values ?? format.defaultValueForm(forScripts: .lengthAndHash)))
+            let form = values ?? format.defaultValueForm(forScripts: .lengthAndHash)
+            try format.forObject.print(found.json(form), found.cells(form))
         }
     }
 }

@@ -64,7 +64,7 @@ struct DeadLetterQueue: ParsableCommand {
                 var found: Set<UInt64> = []
                 try reader.eachDeadLetter(region, selection) { letter in
                     if !selection.positions.isEmpty { found.insert(letter.position) }
-                    try printer.row(letter.fields(values))
+                    try printer.row(letter.json(values), letter.cells(values))
                     return printer.count < limit
                 }
                 if !selection.positions.isEmpty, printer.count < limit {

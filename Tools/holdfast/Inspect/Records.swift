@@ -41,7 +41,7 @@ struct Records: ParsableCommand {
         for queue in try scan.queues(of: regions) where left > 0 {
             let region = queue.region
             try scan.forEach(in: queue, selection, reversed: reverse) { entry in
-                try printer.row(entry.jsonWithBoundary(region, values), entry.cells(region, values))
+                try printer.row(entry, of: region, values)
                 left -= 1
                 return left > 0
             }

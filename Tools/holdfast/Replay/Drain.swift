@@ -132,7 +132,7 @@ struct Drain: AsyncParsableCommand {
         var failure: (any Error)?
         do {
             for entry in entries {
-                try printer.row(entry.jsonWithBoundary(region, values.form), entry.cells(region, values.form))
+                try printer.row(entry, of: region, values.form)
                 ends.append(output.printed)
             }
             try printer.flush()

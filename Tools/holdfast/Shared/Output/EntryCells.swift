@@ -42,22 +42,37 @@ extension QueueEntry {
     }
 }
 
+extension ListPrinter {
+    /// Prints an entry with the cells of ``QueueEntry/cells(_:_:)``, but without the cost of creating its fields.
+    func row(_ entry: QueueEntry, of region: RegionID, _ form: ValueForm) throws {
+        try row(json: { entry.jsonWithBoundary(region, form) }, columns: { entry.cells(region, form) }) { cells in
+            cells.add(region.rawValue)
+            cells.add(entry.position)
+            cells.add(entry.write.origin.rawValue)
+            cells.add(entry.write.incarnation)
+            cells.add(entry.write.sequence)
+            cells.add(entry.write.kind.name)
+            cells.add(entry.enqueuedAt)
+            cells.add(.text) { entry.write.keyForm(beside: form).appendText(for: entry.write.key, to: &$0) }
+            if form != .none { cells.add(.text) { form.appendText(for: entry.write.value, to: &$0) } }
+        }
+    }
+}
+
 extension DeadLetter {
-    func fields(_ form: ValueForm) -> [Field] {
-        let own = [
+    func cells(_ form: ValueForm) -> [Field] {
+        [
             Field("region", region), Field("position", position), Field("cause", causeName).optional(rank: 7),
             Field("attempts", attempts).optional(rank: 8),
             Field("parkedAtMs", parkedAt, as: "parked").optional(rank: 9),
             Field("enqueuedAtMs", enqueuedAt, as: "enqueued").optional(rank: 0), Field("reason", reason),
-        ]
-        return own + write.members(form).map { Field(json: $0.0, $0.1) }
-            + write.cells(form).map { $0.inJSON(if: false) }
+        ] + write.cells(form)
     }
 }
 
 extension OutstandingWrite {
     fileprivate func cells(_ form: ValueForm, _ enqueuedAt: Timestamp? = nil) -> [Field] {
-        let key = String(validating: key, as: UTF8.self) ?? (form.carriesBytes ? form : .lengthAndHash).text(key)
+        let key = keyForm(beside: form).text(key)
         let printed = Field("value", form.text(value)).inTable(if: form != .none)
         return [
             Field("origin", origin).optional(rank: 2), Field("incarnation", incarnation).optional(rank: 1),

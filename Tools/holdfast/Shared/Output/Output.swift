@@ -53,14 +53,13 @@ final class Output {
     var printed: Int { taken + buffer.count }
 
     /// Prints a line; the buffer is written at the next ``flush()`` or when it is full.
-    func line(_ text: String) throws {
-        buffer.append(contentsOf: text.utf8)
-        buffer.append(UInt8(ascii: "\n"))
-        if buffer.count >= 64 << 10 { try flush() }
-    }
+    func line(_ text: String) throws { try line { $0 += text.utf8 } }
 
-    func line(_ value: JSON) throws {
-        value.write(into: &buffer)
+    func line(_ value: JSON) throws { try line { value.write(into: &$0) } }
+
+    /// Prints the line that `write` appends to the buffer.
+    func line(_ write: (inout [UInt8]) -> Void) throws {
+        write(&buffer)
         buffer.append(UInt8(ascii: "\n"))
         if buffer.count >= 64 << 10 { try flush() }
     }

@@ -1,3 +1,4 @@
+import HoldfastBytes
 import HoldfastTextFormats
 
 struct Column {
@@ -19,7 +20,9 @@ final class ListPrinter {
     private var columns: [Column] = []
     private let style: Style
     /// The first rows, buffered until the column widths have been computed from them; nil after that.
-    private var waiting: [[String]]? = []
+    private var waiting: [Cells]? = []
+    /// The current row, whose memory the next one reuses.
+    private var cells: Cells
     private var widths: [Int] = []
     /// The indices of the columns that are printed.
     private var shown: [Int] = []
@@ -35,13 +38,26 @@ final class ListPrinter {
         self.style = style
         self.output = output
         self.format = format
+        cells = format == .csv ? CSV.cells() : Cells(isPrintable: true)
     }
 
     func row(_ fields: [Field]) throws { try row(.object(fields.members), fields) }
 
     /// Prints a row; evaluates only the argument that the format needs.
-    func row(_ json: @autoclosure () -> JSON, _ cells: @autoclosure () -> [Field]) throws {
+    func row(_ json: @autoclosure () -> JSON, _ fields: @autoclosure () -> [Field]) throws {
+        try row(json: json, columns: fields) { [format] cells in
+            if format == .csv { return CSV.add(fields(), to: &cells) }
+            for field in fields() where field.column != nil { cells.add(field.text) }
+        }
+    }
+
+    /// Prints a row whose cells `fill` adds; only the first row calls `fields`, which defines the columns.
+    func row(json: () -> JSON, columns fields: () -> [Field], _ fill: (inout Cells) -> Void) throws {
         count += 1
+        if !format.isJSON {
+            cells.removeAll()
+            fill(&cells)
+        }
         switch format {
         case .jsonl: try output.line(json())
         case .json:
@@ -49,15 +65,12 @@ final class ListPrinter {
             output.text(json().line)
             if count % 64 == 0 { try output.flush() }
         case .csv:
-            let cells = cells()
-            if count == 1 { try output.line(CSV.header(cells)) }
-            try output.line(CSV.line(cells))
+            if count == 1 { try output.line(CSV.header(fields())) }
+            try output.line { CSV.append(cells, to: &$0) }
         case .table:
-            let cells = cells()
-            if columns.isEmpty { columns = cells.compactMap(\.column) }
-            let row = cells.filter { $0.column != nil }.map { printable($0.text) }
-            guard waiting != nil else { return try line(row) }
-            waiting?.append(row)
+            if count == 1 { columns = fields().compactMap(\.column) }
+            guard waiting != nil else { return try line(cells) }
+            waiting?.append(cells)
             if waiting?.count == Self.rowsMeasured { try measure() }
         }
     }
@@ -89,10 +102,12 @@ final class ListPrinter {
         waiting = nil
         widths = columns.map { columnCount($0.title) }
         for row in rows {
-            for (index, cell) in row.enumerated() { widths[index] = max(widths[index], min(60, columnCount(cell))) }
+            for (index, cell) in row.all.enumerated() { widths[index] = max(widths[index], min(60, cell.width)) }
         }
         fit()
-        if !isExpanded { try line(columns.map(\.title), isTitle: true) }
+        var titles = Cells(isPrintable: true)
+        for column in columns { titles.add(column.title) }
+        if !isExpanded { try line(titles, isTitle: true) }
         for row in rows { try line(row) }
     }
 
@@ -117,27 +132,44 @@ final class ListPrinter {
         (shown, isExpanded) = (Array(columns.indices), true)
     }
 
-    private func line(_ cells: [String], isTitle: Bool = false) throws {
+    private func line(_ cells: Cells, isTitle: Bool = false) throws {
         guard !isExpanded else { return try expand(cells) }
-        var line = ""
-        for index in shown {
-            let (cell, column, isLast) = (cells[index], columns[index], index == shown.last)
-            let padding = String(repeating: " ", count: max(0, widths[index] - columnCount(cell)))
-            if index != shown.first { line += "  " }
-            var padded = column.isNumber ? padding + cell : isLast ? cell : cell + padding
-            if isLast, !column.isNumber, let available = Output.terminalColumns {
-                let indent = String(repeating: " ", count: available - widths[index])
-                padded = wrapped(cell, to: widths[index]).joined(separator: "\n" + indent)
+        let (shown, columns, widths, bytes) = (shown, columns, widths, cells.bytes)
+        try output.line { line in
+            let lineStart = line.count
+            for index in shown {
+                let (cell, isNumber, isLast) = (cells.all[index], columns[index].isNumber, index == shown.last)
+                let padding = max(0, widths[index] - cell.width)
+                let gap = index == shown.first ? 0 : 2
+                let start = line.count + gap
+                line.append(addingCapacity: gap + padding + cell.range.count) { line in
+                    line.append(repeating: 0x20, count: gap + (isNumber ? padding : 0))
+                    line.append(copying: bytes.span.extracting(cell.range))
+                    if !isNumber, !isLast { line.append(repeating: 0x20, count: padding) }
+                }
+                if isLast, !isNumber, let available = Output.terminalColumns {
+                    let indent = String(repeating: " ", count: available - widths[index])
+                    line.rewrite(from: start) { wrapped($0, to: widths[index]).joined(separator: "\n" + indent) }
+                }
+                if !isTitle, let paint = columns[index].paint {
+                    line.rewrite(from: start) { paint(style, cells[index], $0) }
+                }
             }
-            line += isTitle ? padded : column.paint?(style, cell, padded) ?? padded
+            while line.count > lineStart, line.last == 0x20 { line.removeLast() }
+            if isTitle { line.rewrite(from: lineStart, style.bold) }
         }
-        while line.last == " " { line.removeLast() }
-        try output.line(isTitle ? style.bold(line) : line)
     }
 
-    private func expand(_ cells: [String]) throws {
+    private func expand(_ cells: Cells) throws {
         try output.flush()
-        try Format.table.print(zip(columns, cells).map { Field(text: $0.title, $1) })
+        try Format.table.print(columns.indices.map { Field(text: columns[$0].title, cells[$0]) })
         try output.line("")
+    }
+}
+
+extension [UInt8] {
+    /// Replaces the UTF-8 from an offset on with a changed text.
+    fileprivate mutating func rewrite(from start: Int, _ change: (String) -> String) {
+        replaceSubrange(start..., with: change(String(decoding: self[start...], as: UTF8.self)).utf8)
     }
 }
