@@ -14,7 +14,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/hashicorp/raft"
-	raftboltdb "github.com/hashicorp/raft-boltdb"
 
 	"example.com/raftkv/holdfast"
 	"example.com/raftkv/version"
@@ -53,7 +52,7 @@ type Config struct {
 type Store struct {
 	config     Config
 	fsm        *fsm
-	logs       *raftboltdb.BoltStore
+	logs       *logFile
 	watched    *watchedLog // the engine's view of logs
 	snapshots  *raft.FileSnapshotStore
 	raft       *raft.Raft
@@ -114,7 +113,7 @@ func (s *Store) openDir() (err error) {
 	if err := os.MkdirAll(s.config.Dir, 0o700); err != nil {
 		return err
 	}
-	if s.logs, err = raftboltdb.NewBoltStore(filepath.Join(s.config.Dir, "raft.db")); err != nil {
+	if s.logs, err = openLogFile(filepath.Join(s.config.Dir, "raft.db")); err != nil {
 		return err
 	}
 	if s.snapshots, err = raft.NewFileSnapshotStore(s.config.Dir, 2, os.Stderr); err != nil {
