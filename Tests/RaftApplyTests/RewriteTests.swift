@@ -18,7 +18,7 @@ import Testing
         try await controller.configure(Replicas.configuration)
         for sequence in 1...60 as ClosedRange<UInt64> {
             try await controller.append([Replicas.write(sequence, 300)], to: ["eu", "ap"])
-            // A sync after only a few writes merges no blocks, which leaves that to the compaction.
+            // A sync after only a few writes leaves small blocks for the compaction.
             if sequence.isMultiple(of: 5) { _ = try await controller.replica.stateMachine.sync() }
         }
         try await controller.acknowledge("eu", through: 20)
@@ -71,7 +71,7 @@ import Testing
         await other.close()
     }
 
-    @Test("the writes of a slow writer are merged in a snapshot, and at a sync if several are new", arguments: [1, 20])
+    @Test("the writes of a slow writer are merged in the store and in a snapshot", arguments: [1, 3, 20])
     func slowWriter(writesPerSync: UInt64) async throws {
         let plugs = try await Plugs(count: 1) { $0.maintenanceMilliseconds = 600_000 }
         for number in 1...100 as ClosedRange<UInt64> {
@@ -86,9 +86,33 @@ import Testing
         let queue = try #require(try await other.statistics().first { $0.region == "eu" })
         #expect(queue.entries == 100 && queue.storedBytes < queue.rawBytes / 2)
         let liveBytes = try #require(try await live.statistics().first { $0.region == "eu" }).storedBytes
-        #expect((liveBytes < queue.rawBytes) == (writesPerSync > 1))
+        #expect(liveBytes < queue.rawBytes)
         await other.close()
         await plugs.end()
+    }
+
+    @Test(
+        "a queue keeps its writes while stored blocks are merged and delivered",
+        arguments: 1...8 as ClosedRange<UInt64>
+    )
+    func storedTail(seed: UInt64) async throws {
+        var random = SplitMix64(seed: seed)
+        let replicas = try await Replicas(MemoryLog(cluster: [9]), count: 1)
+        let controller = ReplicatedController(replicas.replicas[0])
+        try await controller.configure(Replicas.configuration)
+        var head: UInt64 = 1
+        for sequence in 1...80 as ClosedRange<UInt64> {
+            try await controller.append([Replicas.write(sequence, 100)], to: ["eu"])
+            if Bool.random(using: &random) { _ = try await controller.replica.stateMachine.sync() }
+            guard sequence < 70, Int.random(in: 0..<12, using: &random) == 0 else { continue }
+            head = UInt64.random(in: head...sequence, using: &random) + 1
+            try await controller.acknowledge("eu", through: head - 1)
+        }
+        var batches = controller.batches(for: "eu").makeAsyncIterator()
+        #expect(try await batches.next()?.entries.map(\.write) == (head...80).map { Replicas.write($0, 100) })
+        await replicas.stopAll()
+        let checked = try Tool.run(["check", replicas.directory.appending("r0"), "--level", "deep"])
+        #expect(checked.status == 0, "\(checked.output)")
     }
 
     @Test("the health warns of a limit on bytes although merged blocks take far less") func limit() async throws {

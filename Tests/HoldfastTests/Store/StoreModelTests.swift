@@ -134,7 +134,9 @@ private struct ModelRun {
             )
             for _ in 0..<Int.random(in: 1...3, using: &random) { try await append([write], to: [region]) }
             if Int.random(in: 0..<10, using: &random) == 0 {
-                try await controller.store.transact { transaction in while transaction.mergeNextGroup() {} }
+                try await controller.store.transact { (transaction) throws(HoldfastError) in
+                    while try transaction.mergeNextGroup() {}
+                }
             }
             write.value = [0]
             try await append([write], to: [region])

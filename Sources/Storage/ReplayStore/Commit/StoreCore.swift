@@ -201,7 +201,7 @@ final class StoreCore {
 
     /// Empties the memtable after a synchronous checkpoint, and publishes the new state.
     func completeCheckpoint() {
-        clearMergeCandidates()
+        clearMergeCandidates(keepsTail: isReplicated)
         lastTransaction += 1
         memtable = Memtable()
         // The data file has these changes, so `endTransaction` must not add them to the catalog.

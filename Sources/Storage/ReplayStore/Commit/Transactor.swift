@@ -268,9 +268,9 @@ final class Transactor: @unchecked Sendable {
                 return nil
             }
             // A replica has no journal whose size could make a merge due, so it merges whenever it is synced.
-            if inDataFile, core.isReplicated { while transaction.mergeNextGroup() {} }
+            if inDataFile, core.isReplicated { while try transaction.mergeNextGroup() {} }
             if core.running.changeCount > 0 {
-                if core.isMergeDue, !work.onlyRemoves { core.hasMergedSmallBlocks = !transaction.mergeNextGroup() }
+                if core.isMergeDue, !work.onlyRemoves { core.hasMergedSmallBlocks = try !transaction.mergeNextGroup() }
                 try transaction.prepareCommit()
             }
             let began = System.monotonicNanoseconds

@@ -20,6 +20,8 @@ package struct Rewriting: Sendable {
     package var purpose = Purpose.same
     /// Whether to merge small neighbouring blocks, as a compaction does.
     package var mergesBlocks = false
+    /// The number of entries above which a block is not merged with others.
+    var mergedEntriesMax = Int.max
     /// Whether to keep the dictionaries although blocks are merged; a compaction replaces them.
     var keepsDictionaries = false
     /// The zstd level for every block; nil copies blocks that are not merged without compressing them again.
@@ -221,7 +223,8 @@ private struct QueueRewrite {
         let follows = group.last.map { $0.header.lastPosition + 1 == header.firstPosition } ?? true
         let fits =
             groupEntries + header.entries <= FrameContent.entriesMax && groupBytes + bytes <= FrameContent.bytesTarget
-        if !rewriting.mergesBlocks || !follows || !fits { try flush(to: builder) }
+        let areSmall = max(header.entries, group.last?.header.entries ?? 0) <= rewriting.mergedEntriesMax
+        if !rewriting.mergesBlocks || !follows || !fits || !areSmall { try flush(to: builder) }
         group.append(block)
         groupEntries += header.entries
         groupBytes += bytes
