@@ -44,8 +44,10 @@ package final class ReplayStore: Sendable {
     package let sent: SentPositions
     /// The fencing epoch as of the last commit.
     package var epoch: UInt64 { catalog.withLock { $0.epoch } }
-    /// The concurrent dispatch queue on which all reads run; `close` waits for them with a barrier.
-    let readQueue = DispatchQueue(label: "holdfast.read", attributes: .concurrent)
+    /// The threads of the reads that may wait for the disk.
+    private let readers = BlockingPool(label: "holdfast.read", threadsMax: 8)
+    /// The concurrent dispatch queue that every read enters; `close` waits for them with a barrier.
+    let readQueue = DispatchQueue(label: "holdfast.reading", attributes: .concurrent)
 
     /// The task that compacts the store when that is due.
     private let compactor = Lock<Task<Void, Never>?>(nil)
@@ -275,11 +277,20 @@ package final class ReplayStore: Sendable {
         compactor.withLock { $0 }?.cancel()
         await groupCommit.close()
         // Running reads hold the environment, so wait for them.
-        await withCheckedContinuation { waiting in readQueue.async(flags: .barrier) { waiting.resume() } }
-        opened.withLock { opened in
-            opened?.directory.closeEnvironment()
-            opened = nil
+        await withCheckedContinuation { waiting in
+            runOnReader(isExclusive: true) {
+                self.opened.withLock { opened in
+                    opened?.directory.closeEnvironment()
+                    opened = nil
+                }
+                waiting.resume()
+            }
         }
+    }
+
+    /// Runs work that may wait for the disk on a reader thread; `close` waits for it once it has begun.
+    func runOnReader(isExclusive: Bool = false, _ work: @escaping @Sendable () -> Void) {
+        readers.run { [readQueue] in readQueue.sync(flags: isExclusive ? .barrier : [], execute: work) }
     }
 
     // MARK: Changing

@@ -44,7 +44,7 @@ struct DataFileSwap {
         // Freeing large files is slow, and delays the syncs of other files, so it begins when the writer has finished.
         // The call of `close()` is explicit, because in an optimised build this thread can hold the last reference.
         var oldFiles: [File] = []
-        defer { store.readQueue.async { [oldFiles] in for old in oldFiles { old.close() } } }
+        defer { store.runOnReader { [oldFiles] in for old in oldFiles { old.close() } } }
         core.journal.scheduleRemoval()
         defer { restoreJournal(atOnce: hadJournal) }
         try transactor.forceCheckpoint()

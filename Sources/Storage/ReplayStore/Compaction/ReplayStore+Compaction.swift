@@ -80,7 +80,7 @@ extension ReplayStore {
         // A quota or a limit of the process does not show in the free space of the file system.
         let isFull = groupCommit.hasRunOutOfSpace.withLock { $0 }
         return await withCheckedContinuation { [path = files.path] waiting in
-            readQueue.async {
+            runOnReader {
                 let freeBytes = isFull ? 0 : (try? FileSystem.freeBytes(at: path)) ?? .max
                 waiting.resume(returning: (UInt64((try? FileSystem.size(of: path)) ?? 0), freeBytes))
             }

@@ -14,7 +14,7 @@ extension ReplayStore {
         try checkProcess()
         let result = await withCheckedContinuation {
             (waiting: CheckedContinuation<Result<Value, HoldfastError>, Never>) in
-            readQueue.async { waiting.resume(returning: self.readSnapshot(body)) }
+            runOnReader { waiting.resume(returning: self.readSnapshot(body)) }
         }
         return try result.get()
     }
@@ -31,6 +31,16 @@ extension ReplayStore {
         try checkProcess()
         // `sync` runs the read on this thread, but through `readQueue`, so that `close` waits for it.
         return try readQueue.sync { readSnapshot(body) }.get()
+    }
+
+    /// Runs `body` on the calling thread; returns nil instead unless a region's rows are known to be in memory.
+    package func readIfRecentlyRead<Value>(
+        _ region: RegionID,
+        _ body: (borrowing StoreView) throws(HoldfastError) -> Value
+    ) throws(HoldfastError) -> Value? {
+        guard prefetched.withLock({ $0[region] })?.isValid(at: System.monotonicNanoseconds) == true else { return nil }
+        try checkUsable()
+        return try readInline(body)
     }
 
     private func readSnapshot<Value>(
