@@ -240,7 +240,9 @@ extension RegionFailoverController {
         async throws(HoldfastError) -> FailoverOutcome
     {
         let clock = clock
-        let outcome = try await store.transact(adding: puts) { (transaction) throws(HoldfastError) in
+        // A replay's batch is small enough to be acknowledged on the caller's thread.
+        let isShort = if case .acknowledge(_, _, batch: _?, _) = command { true } else { false }
+        let outcome = try await store.transact(adding: puts, isShort: isShort) { (transaction) throws(HoldfastError) in
             try command.execute(in: &transaction, now: clock.now)
         }
         if primaryChanges.record(outcome, by: requester) { leases.promotions.wakeAll() }

@@ -178,13 +178,16 @@ final class RegionReplay: Sendable {
     func snapshot() async throws(HoldfastError) -> Snapshot {
         let version = queues.signal.version(of: region)
         let region = region
-        return try await queues.read { (view) throws(HoldfastError) in
+        @Sendable func read(_ view: borrowing StoreView) throws(HoldfastError) -> Snapshot {
             guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
             var snapshot = Snapshot(version: version, row: row, settings: try view.replaySettings(region))
             try WALReplay.addLog(to: &snapshot, of: region, view)
             if snapshot.log == nil { snapshot.deliveries = try view.deliveries(to: region) }
             return snapshot
         }
+        // A busy replay has just read these rows, and a change of threads would take longer than reading them again.
+        if let snapshot = try queues.ownStore?.readIfRecentlyRead(region, read) { return snapshot }
+        return try await queues.read(read)
     }
 
     /// Sleeps for at most one polling interval, without using the store.

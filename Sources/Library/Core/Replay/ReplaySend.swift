@@ -72,8 +72,9 @@ struct ReplaySend: Sendable {
                     return .ended(error)
                 }
             }
-            group.addTask { await sleep(timeout) ? .timedOut : .timerCancelled }
-            group.addTask {
+            // These only wait, so they start on this thread instead of waking another one.
+            group.addImmediateTask { await sleep(timeout) ? .timedOut : .timerCancelled }
+            group.addImmediateTask {
                 await stop.wait(for: nil, after: 0)
                 return await sleep(graceMilliseconds) ? .stopped : .timerCancelled
             }
