@@ -32,7 +32,7 @@ import Testing
         arguments: [
             ([0x1F, 0x8B, 8, 0, 0], "Unpack it"), (Array("{}".utf16.flatMap { [UInt8($0), 0] }), "UTF-8"),
             (Array("<html>".utf8), "HTML"), (Array("origin,incarnation,sequence,key,value".utf8), "not a JSON object"),
-            (Array("{'origin': 'us'}".utf8), "single quotes"),
+            (Array("{'origin': 'us'}".utf8), "name in quotes"),
             (Array(#"{"origin":"us","incarnation":1,"sequence":1,"key":"Zo"#.utf8) + [0xEB, 0x22, 0x7D], "not UTF-8"),
             ([0xC0, 0x7F, 0x96, 0x99], "not UTF-8"),
         ] as [([UInt8], String)]
@@ -85,7 +85,23 @@ import Testing
         let input = "[\(objects[0]),\(objects[1].replacing("k2", with: "k\"2")),\(objects[2])]"
         let outcome = try store.run("append", "--region", "eu", "--skip-malformed", input: input)
         #expect(outcome.status == 65 && outcome.errorOutput.contains("Line 1, object 2: "), "\(outcome.errorOutput)")
-        #expect(outcome.errorOutput.contains("More objects follow on the same line"), "\(outcome.errorOutput)")
+        #expect(outcome.errorOutput.contains("More objects may follow on the same line"), "\(outcome.errorOutput)")
+    }
+
+    @Test("append says where to resume an input that has one line") func resumeInLine() throws {
+        let input = "[" + String(repeating: #"{"key":"k","value":"v"},"#, count: 4) + #"{"key":"k"}]"#
+        let outcome = try store.run("append", "--region", "eu", "--batch", "3", input: input)
+        #expect(outcome.errorOutput.contains("run the input from line 1, object 4 on"), "\(outcome.errorOutput)")
+    }
+
+    @Test("append decodes UTF-16 whose characters straddle its pieces", arguments: [false, true])
+    func widePieces(isBigEndian: Bool) throws {
+        let value = String(repeating: "😀😀a", count: 80_000)
+        let text = #"\#u{FEFF}{"key":"k","value":"\#(value)"}"#
+        let bytes = try #require(text.data(using: isBigEndian ? .utf16BigEndian : .utf16LittleEndian))
+        #expect(try store.run("append", "--region", "eu", try file("wide", bytes)).status == 0)
+        #expect(try store.run("records", "--values", "utf8").output.contains(value))
+        #expect(try store.run("append", "--region", "eu", try file("cut", bytes.dropLast())).status == 65)
     }
 
     @Test("append reports an array that is truncated") func cutOff() throws {

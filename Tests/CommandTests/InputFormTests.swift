@@ -64,7 +64,7 @@ func readInput(_ input: [UInt8], pieces: Int = .max) -> (writes: [OutstandingWri
             ("spread array", "[\n" + spreads.joined(separator: ",\n") + "\n]"),
             ("spread array of CR LF", ("[" + spreads.joined(separator: ", ") + "]").replacing("\n", with: "\r\n")),
             ("written by hand", objects.map { spread($0, " ") }.joined(separator: "\n")),
-            ("one behind the other", objects.joined()),
+            ("one behind the other", objects.joined()), ("a text sequence", objects.map { "\u{1E}\($0)\n" }.joined()),
         ]
     }()
 
@@ -109,6 +109,23 @@ func readInput(_ input: [UInt8], pieces: Int = .max) -> (writes: [OutstandingWri
         let read = readInput(Array(lines.joined(separator: [0x0A])))
         let sequences = Set(read.writes.map(\.sequence))
         #expect(sequences.isSuperset(of: kept), "seed \(seed): \(Set(kept).subtracting(sequences)) \(read.faults)")
+    }
+
+    @Test(
+        "a malformed object takes only its own lines with it, and none of its parts becomes a write",
+        arguments: [
+            #"{"origin":"us""#, "# a comment", #"{"key":"5" tall"}"#, "null",
+            "{\n  \"key\": \"k\"2\",\n  \"value\":\n    " + objects[0] + "\n}",
+        ],
+        ["\n", "\r", "\r\n", "\n "]
+    )
+    func neighbours(broken: String, lineEnd: String) {
+        let text = (["", Self.objects[0], broken] + Self.objects[1...]).joined(separator: "\n")
+        for pieces in [Int.max, 1] {
+            let (writes, faults) = readInput(Array(text.replacing("\n", with: lineEnd).utf8), pieces: pieces)
+            #expect(writes == Self.writes && faults.count == 1, "\(faults)")
+            #expect(faults.first?.contains(/^Line [34]:/) == true, "\(faults)")
+        }
     }
 
     @Test("a write is parsed as Foundation parses it", arguments: 1...20 as ClosedRange<UInt64>)
@@ -168,7 +185,7 @@ func readInput(_ input: [UInt8], pieces: Int = .max) -> (writes: [OutstandingWri
     @Test(
         "any other number is refused",
         arguments: [
-            "7.5", "1e-1", "0.30000000000000004", "NaN", "Infinity", "-Infinity", "6.75E+17", "1.79774E+12",
+            "7.5", "1e-1", "0.30000000000000004", "6.75E+17", "1.79774E+12",
             "9007199254740993.0", "-1", "18446744073709551616", #""""#, #""7 ""#, #""0x7""#, "true",
         ]
     )
@@ -177,6 +194,9 @@ func readInput(_ input: [UInt8], pieces: Int = .max) -> (writes: [OutstandingWri
         #expect(writes.isEmpty)
         #expect(faults.count == 1 && faults[0].contains(#""sequence" is not a whole number"#), "\(faults)")
     }
+
+    @Test("a number that JSON lacks is named", arguments: ["NaN", "Infinity"])
+    func foreignNumber(text: String) { #expect(read(#""sequence":\#(text)"#).faults.first?.contains(text) == true) }
 
     @Test("null means that a field is missing, and a delete needs no value") func nulls() throws {
         let nulls =

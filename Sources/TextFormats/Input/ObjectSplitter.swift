@@ -1,7 +1,8 @@
 /// Splits a stream of UTF-8 into JSON objects, which may be JSON lines, span several lines, or form arrays.
 ///
 /// It only counts brackets, holds one object in memory, and returns it as soon as its line is complete. Invalid text
-/// extends to the end of its line, so that it does not take the objects on the following lines with it.
+/// ends with its line, or with the lines that are indented further, so that it neither takes later objects with it nor
+/// passes its own nested objects off as such.
 package struct ObjectSplitter {
     /// The progress in the text that the next object will have.
     private struct Scan {
@@ -14,13 +15,18 @@ package struct ObjectSplitter {
         var depth = 0
         /// The offset after the closing brace.
         var end = 0
+        /// Whether the current line is a later one, and has had only white space so far.
+        var isInIndent = false
     }
 
     private let lengthMax: Int
+    private let areCommands: Bool
     private var bytes: [UInt8] = []
     private var isAtEnd = false
     /// The offset of the next byte to read, its line, and the offset of that line.
     private var (index, line, lineStart): (Int, UInt64, Int) = (0, 1, 0)
+    /// Whether a carriage return began the current line, so that a line feed at its start belongs to that.
+    private var isAfterReturn = false
     private var scan: Scan?
     /// The line on which the current array starts; nil outside an array.
     private var arrayLine: UInt64?
@@ -30,7 +36,11 @@ package struct ObjectSplitter {
     private var isRest = false
 
     /// Creates a splitter for objects of at most `lengthMax` bytes.
-    package init(lengthMax: Int) { self.lengthMax = lengthMax }
+    ///
+    /// `areCommands`: Whether the writer waits for one response to each line, unless that line is a lone `{`.
+    package init(lengthMax: Int, areCommands: Bool = false) {
+        (self.lengthMax, self.areCommands) = (lengthMax, areCommands)
+    }
 
     /// Adds the next piece of the input; an empty one marks its end.
     package mutating func feed(_ piece: [UInt8]) {
@@ -49,7 +59,7 @@ package struct ObjectSplitter {
     /// Returns the next object; nil if more input is needed.
     package mutating func next() -> InputObject? {
         guard var current = scan.take() ?? findStart() else {
-            guard isAtEnd, let start = arrayLine.take() else { return nil }
+            guard isAtEnd, !areCommands, let start = arrayLine.take() else { return nil }
             let fault = "the array that starts in line \(start) is not closed, so the input may be truncated"
             return InputObject(text: [], line: line, number: number, fault: fault)
         }
@@ -61,24 +71,26 @@ package struct ObjectSplitter {
         if !isRest { number += 1 }
         let isClosed = isComplete && current.phase == .closed
         var text = bytes[current.start..<(isClosed ? current.end : index)]
-        while isComplete, let last = text.last, last == 0x0A || last == 0x0D { text.removeLast() }
+        if isComplete, !isClosed, let end = text.lastIndex(where: { $0 > 0x20 }) {
+            text = text[..<(text[end...].firstIndex { $0 == 0x0A || $0 == 0x0D } ?? text.endIndex)]
+        }
         var object = InputObject(text: text, line: current.line, column: current.column, number: number)
         let endsLine = index >= bytes.count || bytes[index] != UInt8(ascii: "{")
         object.isAlone = arrayLine == nil && lastLine < current.line && (!isClosed || endsLine && line == current.line)
         (object.isRest, object.hasRest) = (isRest, !isComplete)
-        object.hidesOthers = arrayLine != nil && !isClosed
+        object.hidesOthers = arrayLine != nil && !isClosed && text.dropFirst().contains(UInt8(ascii: "{"))
         if isRest || !isComplete { object.fault = "the object is longer than \(lengthMax) bytes" }
         (lastLine, isRest) = (isClosed ? line : current.line, !isComplete)
         if isRest { scan = Scan(start: index, phase: .invalid, line: current.line, column: 0) }
         return object
     }
 
-    /// Skips white space, byte order marks and the punctuation of arrays; returns nil if nothing else follows yet.
+    /// Skips white space, record separators, byte order marks and the punctuation of arrays; returns nil if nothing else follows yet.
     private mutating func findStart() -> Scan? {
         while index < bytes.count {
             switch bytes[index] {
-            case 0x0A: (line, lineStart) = (line + 1, index + 1)
-            case 0x20, 0x09, 0x0D: break
+            case 0x0A, 0x0D: beginLine(after: index)
+            case 0x20, 0x09, 0x1E: break
             case UInt8(ascii: ",") where arrayLine != nil: break
             case UInt8(ascii: "]") where arrayLine != nil: arrayLine = nil
             case 0xEF where !isAtEnd && index + 3 > bytes.count: return nil
@@ -114,22 +126,31 @@ package struct ObjectSplitter {
         while place < bytes.count {
             if scan.phase == .string { place = min(bytes.endOfPlainText(from: place), bytes.count - 1) }
             let byte = bytes[place]
+            if scan.isInIndent, byte > 0x20 {
+                scan.isInIndent = false
+                let endsArray = byte == UInt8(ascii: "]") && arrayLine != nil && scan.phase == .invalid
+                if place - lineStart <= scan.column, endsArray || !Self.canContinue(byte) { return true }
+            }
             switch (scan.phase, byte) {
-            case (.string, 0x0A), (.invalid, 0x0A), (.closed, 0x0A), (.closed, 0x0D): return true
+            case (_, 0x0A),
+                (_, 0x0D) where !areCommands:
+                guard scan.phase != .closed else { return true }
+                if scan.phase == .string { scan.phase = .invalid }
+                if line == scan.line, scan.phase == .invalid || areCommands && !isLoneBrace(scan.start..<place) {
+                    return true
+                }
+                beginLine(after: place)
+                scan.isInIndent = true
             case (.string, UInt8(ascii: "\"")): scan.phase = .object
             case (.string, UInt8(ascii: "\\")):
                 guard place + 1 < bytes.count || isAtEnd else { return false }
-                if place + 1 < bytes.count, bytes[place + 1] != 0x0A { place += 1 }
+                if place + 1 < bytes.count, bytes[place + 1] >= 0x20 { place += 1 }
             case (.object, UInt8(ascii: "\"")): scan.phase = .string
-            case (.object, UInt8(ascii: "{")) where scan.depth > 0 && place == lineStart:
-                // Nested objects are indented, so this is the next line after a truncated one.
-                return true
             case (.object, UInt8(ascii: "{")), (.object, UInt8(ascii: "[")): scan.depth += 1
             case (.object, UInt8(ascii: "}")), (.object, UInt8(ascii: "]")):
                 scan.depth -= 1
                 if scan.depth == 0 { (scan.phase, scan.end) = (.closed, place + 1) }
-            case (.object, 0x0A): (line, lineStart) = (line + 1, place + 1)
-            case (.closed, UInt8(ascii: "{")): return true
+            case (.closed, UInt8(ascii: "{")) where !areCommands: return true
             case (.closed, UInt8(ascii: ",")) where arrayLine != nil,
                 (.closed, UInt8(ascii: "]")) where arrayLine != nil:
                 return true
@@ -140,5 +161,15 @@ package struct ObjectSplitter {
             place += 1
         }
         return false
+    }
+
+    /// Whether a line that starts with `byte` can be part of an object although it is not indented.
+    private static func canContinue(_ byte: UInt8) -> Bool { "\"}],:-0123456789".utf8.contains(byte) }
+
+    private func isLoneBrace(_ range: Range<Int>) -> Bool { bytes[range].dropFirst().allSatisfy { $0 <= 0x20 } }
+
+    private mutating func beginLine(after end: Int) {
+        if !(isAfterReturn && end == lineStart && bytes[end] == 0x0A) { line += 1 }
+        (lineStart, isAfterReturn) = (end + 1, bytes[end] == 0x0D)
     }
 }

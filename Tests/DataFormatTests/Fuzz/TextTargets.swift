@@ -117,8 +117,8 @@ enum TextTargets {
     )
 
     /// The objects of an input that arrives in pieces of a given length.
-    private static func objects(_ input: [UInt8], pieces: Int) -> [InputObject] {
-        var splitter = ObjectSplitter(lengthMax: 64 << 20)
+    private static func objects(_ input: [UInt8], pieces: Int, areCommands: Bool = false) -> [InputObject] {
+        var splitter = ObjectSplitter(lengthMax: 64 << 20, areCommands: areCommands)
         var objects: [InputObject] = []
         for start in stride(from: 0, to: input.count, by: pieces) {
             splitter.feed(Array(input[start..<min(start + pieces, input.count)]))
@@ -184,7 +184,7 @@ enum TextTargets {
             try wait {
                 var answered = 0
                 let run = ScenarioRun()
-                for object in objects(input, pieces: 1 << 20) {
+                for object in objects(input, pieces: 1 << 20, areCommands: true) {
                     let answer = try await run.respond(to: object)
                     guard let members = answer.members, members.count == 1 else { throw Broken("no answer") }
                     if members["ok"] != nil { answered += 1 }

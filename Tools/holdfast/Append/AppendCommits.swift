@@ -120,7 +120,7 @@ final class AppendCommits {
     /// Advice on how to resume after malformed input at `place`, as part of a sentence.
     func resumeAdvice(after place: InputPlace) -> String {
         let first = batch.places.first ?? place
-        return areNew && first.line > 1
+        return areNew && submitted.count > 0
             ? "run the input from \(first.name.lowercased()) on" : "run the same input again"
     }
 

@@ -222,7 +222,7 @@ final class AppendRun {
             if fault.lacksIncarnation {
                 "Add --incarnation N to the command, for objects without an incarnation."
             } else if object.hidesOthers {
-                "Its end in the array cannot be found, so it cannot be skipped on its own. Correct it and \(again)."
+                "More objects may follow on the same line, so it cannot be skipped on its own. Correct it and \(again)."
             } else if commits.isInsideAppend {
                 "It belongs to an append of several writes, so it cannot be skipped on its own. Correct it and \(again)."
             } else {

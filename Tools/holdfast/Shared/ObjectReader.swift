@@ -11,8 +11,6 @@ struct ObjectReader {
     static let lengthMax =
         6 * (OutstandingWrite.valueSizeMax + OutstandingWrite.keySizeMax + OutstandingWrite.clockSizeMax) + 1 << 20
     private static let pieceBytes = 256 << 10
-    /// The maximum size of an input in UTF-16, which is read whole, because no library call decodes a stream.
-    private static let wideBytesMax = 256 << 20
 
     private let name: String?
     private let file: File
@@ -22,13 +20,15 @@ struct ObjectReader {
     private var splitter: ObjectSplitter
     /// Whether the file has been read to its end.
     private(set) var isAtEnd = false
+    /// For UTF-16, its byte order mark, and the bytes of a character that is not complete yet.
+    private var wide: [UInt8]?
     /// The raw bytes read from an input that is not text; nil for a text input.
     private var undecoded: [UInt8]?
 
     /// Opens the file at `path`, or standard input where `path` is nil or `-`.
-    init(_ path: String?, lengthMax: Int = lengthMax) throws(Failure) {
+    init(_ path: String?, lengthMax: Int = lengthMax, areCommands: Bool = false) throws(Failure) {
         name = path
-        splitter = ObjectSplitter(lengthMax: lengthMax)
+        splitter = ObjectSplitter(lengthMax: lengthMax, areCommands: areCommands)
         do throws(SystemError) {
             if let path, path != "-" {
                 file = try File(path, 0)
@@ -66,25 +66,28 @@ struct ObjectReader {
 
     mutating func readPiece() throws(Failure) {
         let isFirst = bytesRead == 0
-        var piece = try read()
+        let piece = try read()
         // No byte of UTF-8 is that high, so this is the byte order mark of UTF-16.
-        let isWide = isFirst && piece.first ?? 0 >= 0xFE
-        // Archives and other binary files can contain lines of JSON, which --skip-malformed would otherwise find.
-        guard isWide || isFirst && piece.prefix(512).contains(0) else { return feed(piece) }
-        while isWide, max(Int(size ?? 0), piece.count) <= Self.wideBytesMax, case let more = try read(), !more.isEmpty {
-            piece += more
+        if isFirst, piece.first ?? 0 >= 0xFE { wide = [] }
+        guard let bytes = wide.map({ $0 + piece }) else {
+            // Archives and other binary files can contain lines of JSON, which --skip-malformed would otherwise find.
+            guard !isFirst || !piece.prefix(512).contains(0) else { throw notText(piece) }
+            return feed(piece)
         }
-        let isTooLong = isWide && max(Int(size ?? 0), piece.count) > Self.wideBytesMax
-        if isWide, !isTooLong, let text = String(saved: piece) {
-            if !text.isEmpty { feed(Array(text.utf8)) }
-            return feed([])
-        }
-        undecoded = piece
-        let cause = isTooLong ? "has more than 256 MiB of UTF-16" : "is not plain text"
-        throw Failure(
+        var end = piece.isEmpty ? bytes.count : bytes.count & ~1
+        let highSurrogates: ClosedRange<UInt8> = 0xD8...0xDB
+        if !piece.isEmpty, end > 2, highSurrogates.contains(bytes[end - (bytes[0] == 0xFF ? 1 : 2)]) { end -= 2 }
+        guard let text = String(saved: Array(bytes[..<end])) else { throw notText(bytes) }
+        wide = Array(bytes.prefix(min(2, end)) + bytes[end...])
+        if piece.isEmpty || !text.isEmpty { feed(Array(text.utf8)) }
+    }
+
+    private mutating func notText(_ bytes: [UInt8]) -> Failure {
+        (undecoded, wide) = (bytes, nil)
+        return Failure(
             .damaged,
             code: "malformedLine",
-            "The input '\(name ?? "-")' \(cause). Nothing was read from it. Unpack it, or convert it to JSON in UTF-8."
+            "The input '\(name ?? "-")' is not plain text. Unpack it, or convert it to JSON in UTF-8."
         )
     }
 

@@ -33,7 +33,7 @@ struct Simulate: AsyncParsableCommand {
     var file: String?
 
     func run() async throws {
-        var source = try ObjectReader(file)
+        var source = try ObjectReader(file, areCommands: true)
         let output = Output()
         let run = ScenarioRun()
         do {
