@@ -25,7 +25,7 @@ import Testing
         for (_, cell) in cells { #expect(output.contains("Z,\(cell),\(cell)\n"), "\(cell)") }
     }
 
-    @Test("records and get print the same cells", arguments: ["none", "len-hash", "utf8", "hex"])
+    @Test("records and get print the same cells", arguments: ["utf8", "hex", "base64"])
     func sameCells(values: String) throws {
         let store = try ToolStore()
         let lines = [
