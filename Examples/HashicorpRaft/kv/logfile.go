@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"syscall"
 
 	"github.com/boltdb/bolt"
 	"github.com/hashicorp/raft"
@@ -22,19 +23,34 @@ const (
 // that space, and writes the list of its free pages in each commit, so every later entry would cost more.
 type logFile struct {
 	path string
+	// The lock of this file makes a second process wait, which BoltDB's cannot do while its file is replaced.
+	owner *os.File
 	// Replacing the store takes the lock exclusively.
 	lock  sync.RWMutex
 	store *raftboltdb.BoltStore
 }
 
-func openLogFile(path string) (*logFile, error) {
-	store, err := raftboltdb.NewBoltStore(path)
+func openLogFile(path string) (_ *logFile, err error) {
+	f := &logFile{path: path}
+	if f.owner, err = os.OpenFile(path+".lock", os.O_CREATE|os.O_RDWR, 0o600); err != nil {
+		return nil, err
+	}
+	if err = syscall.Flock(int(f.owner.Fd()), syscall.LOCK_EX); err == nil {
+		f.store, err = raftboltdb.NewBoltStore(path)
+	}
 	if err != nil {
+		f.owner.Close()
 		return nil, err
 	}
 	// A crash during a copy leaves it behind.
 	_ = os.Remove(path + ".new")
-	return &logFile{path: path, store: store}, nil
+	return f, nil
+}
+
+func (f *logFile) Close() error {
+	defer f.use()()
+	defer f.owner.Close()
+	return f.store.Close()
 }
 
 func (f *logFile) use() func() {
@@ -42,7 +58,6 @@ func (f *logFile) use() func() {
 	return f.lock.RUnlock
 }
 
-func (f *logFile) Close() error                        { defer f.use()(); return f.store.Close() }
 func (f *logFile) FirstIndex() (uint64, error)         { defer f.use()(); return f.store.FirstIndex() }
 func (f *logFile) LastIndex() (uint64, error)          { defer f.use()(); return f.store.LastIndex() }
 func (f *logFile) GetLog(i uint64, to *raft.Log) error { defer f.use()(); return f.store.GetLog(i, to) }
@@ -69,6 +84,16 @@ func (f *logFile) DeleteRange(first, last uint64) error {
 	if err := f.store.DeleteRange(first, last); err != nil || !f.isSparse() {
 		return err
 	}
+	if err := f.shrink(); err != nil {
+		// The member could store nothing more, and a restart opens the file again.
+		log.Printf("cannot reopen %s, so this member exits: %v", f.path, err)
+		os.Exit(exitIOError)
+	}
+	return nil
+}
+
+// shrink replaces the file, and returns an error only if the store is closed afterwards.
+func (f *logFile) shrink() (err error) {
 	if err := f.store.Close(); err != nil {
 		return err
 	}
@@ -79,10 +104,7 @@ func (f *logFile) DeleteRange(first, last uint64) error {
 	if err := syncDir(filepath.Dir(f.path)); err != nil {
 		return err
 	}
-	store, err := raftboltdb.NewBoltStore(f.path)
-	if err == nil {
-		f.store = store
-	}
+	f.store, err = raftboltdb.NewBoltStore(f.path)
 	return err
 }
 
