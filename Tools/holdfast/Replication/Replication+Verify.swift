@@ -13,7 +13,7 @@ extension Replication {
                 The store's service compares the databases all the time, at a low rate. This makes it run a whole pass \
                 without pauses, which slows down writes, and waits for the result. The pass continues if you interrupt \
                 the command. The exit code is 0 if the databases are equal, 1 if they differ, and 75 if no difference \
-                was found but a region could not be compared.
+                was found but a region or a table could not be compared.
 
                 Example:
                   holdfast replication verify ./store
@@ -47,6 +47,9 @@ extension Replication {
             }
             guard regions.allSatisfy({ report.gap(of: $0) == nil }) else {
                 throw incomplete("No difference was found, but not all regions were compared.")
+            }
+            guard report.skipped.isEmpty else {
+                throw incomplete("No difference was found, but not all tables were compared. Repair or exclude those.")
             }
         }
 
