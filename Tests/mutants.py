@@ -785,8 +785,8 @@ MUTANTS = [
     (
         "simulation: a send that has timed out counts as delivered",
         CORE + "Replay/ReplaySend.swift",
-        "if isLate, error != nil {",
-        "if ON, isLate { return .delivered }\n@",
+        "case .timeout where error != nil:",
+        "case .timeout where ON: return .delivered\n@",
         "SimulationTests/cutOff",
     ),
     (
@@ -1887,8 +1887,8 @@ MUTANTS = [
     (
         "csv: a formula is not escaped",
         TOOL + "Shared/Output/CSV.swift",
-        "case .text: needsApostrophe(text)",
-        "case .text: !ON && needsApostrophe(text)",
+        "case .text: Spreadsheet.needsApostrophe(text)",
+        "case .text: !ON && Spreadsheet.needsApostrophe(text)",
         "CSVTests/text",
     ),
     (

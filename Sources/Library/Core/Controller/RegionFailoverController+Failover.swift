@@ -240,8 +240,9 @@ extension RegionFailoverController {
         async throws(HoldfastError) -> FailoverOutcome
     {
         let clock = clock
-        // A replay's batch is small enough to be acknowledged on the caller's thread.
-        let isShort = if case .acknowledge(_, _, batch: _?, _) = command { true } else { false }
+        // A change of threads would take longer than the acknowledgement of an ordinary batch.
+        let isShort =
+            if case .acknowledge(_, _, let batch?, _) = command { (1...1024).contains(batch.entries) } else { false }
         let outcome = try await store.transact(adding: puts, isShort: isShort) { (transaction) throws(HoldfastError) in
             try command.execute(in: &transaction, now: clock.now)
         }

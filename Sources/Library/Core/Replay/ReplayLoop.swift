@@ -196,9 +196,12 @@ final class ReplayLoop {
         if position != nil, head.entries.count == 1, head.entries.rawBytes > bytes { return nil }
         if sizeMax < .max { head.entries = head.entries.prefix(size: sizeMax) }
         head.allowedCount = head.entries.count
+        // A second read finds no more entries unless the first one had lower limits than the settings.
+        let isLimited =
+            entries < snapshot.settings.batchEntriesMax || bytes < snapshot.settings.batchBytesMax || sizeMax < .max
         if let whole = head.entries.wholeAppends, snapshot.log == nil {
             head.entries = whole
-        } else if let append = try await wholeAppend(startingWith: head, from: position) {
+        } else if isLimited, let append = try await wholeAppend(startingWith: head, from: position) {
             // It exceeds the limits, so it goes only when nothing else is in flight.
             guard position == nil else { return nil }
             head = append

@@ -1,3 +1,4 @@
+private import HoldfastPlatform
 internal import ReplayFormat
 package import ReplayStore
 
@@ -39,13 +40,8 @@ struct ReplaySend: Sendable {
         var milliseconds: Int64
     }
 
-    private enum Event: Sendable {
-        case ended((any Error)?)
-        case timedOut
-        case interrupted
-        case stopped
-        case timerCancelled
-    }
+    /// Why a send was cancelled.
+    private enum Cause: Sendable { case timeout, interruption, shutdown, caller }
 
     let sink: ReplaySink
     let time: any TimeSource
@@ -63,50 +59,50 @@ struct ReplaySend: Sendable {
         _ interruption: (@Sendable () async -> Void)?,
         _ body: @escaping @Sendable () async throws -> Void
     ) async -> Outcome {
-        await withTaskGroup(of: Event.self) { group in
-            group.addTask {
-                do {
-                    try await body()
-                    return .ended(nil)
-                } catch {
-                    return .ended(error)
+        let send = InlineTask()
+        let state = Lock<(hasEnded: Bool, cause: Cause?, alarm: Task<Void, Never>?)>((false, nil, nil))
+        @Sendable func cancel(for cause: Cause) {
+            state.withLock { state in
+                guard !state.hasEnded, state.cause == nil else { return }
+                (state.cause, state.alarm) = (cause, watchdog.start(expiredTimeout: cause == .timeout ? timeout : nil))
+            }
+            // The caller's cancellation reaches its child task by itself.
+            if cause != .caller { send.cancel() }
+        }
+        // The timers are not child tasks, because waiting for those would move the replay to another thread for each
+        // batch, which takes half as long as reading and acknowledging it.
+        let timers = Task.immediate {
+            await withDiscardingTaskGroup { group in
+                group.addImmediateTask { if await sleep(timeout) { cancel(for: .timeout) } }
+                group.addImmediateTask {
+                    await stop.wait(for: nil, after: 0)
+                    if !Task.isCancelled, await sleep(graceMilliseconds) { cancel(for: .shutdown) }
                 }
-            }
-            // These only wait, so they start on this thread instead of waking another one.
-            group.addImmediateTask { await sleep(timeout) ? .timedOut : .timerCancelled }
-            group.addImmediateTask {
-                await stop.wait(for: nil, after: 0)
-                return await sleep(graceMilliseconds) ? .stopped : .timerCancelled
-            }
-            if let interruption {
+                guard let interruption else { return }
                 group.addTask {
                     await interruption()
-                    return Task.isCancelled ? .timerCancelled : .interrupted
+                    if !Task.isCancelled { cancel(for: .interruption) }
                 }
             }
-            var (isLate, isStopped, isInterrupted) = (false, false, false)
-            var alarm: Task<Void, Never>?
-            while let event = await group.next() {
-                switch event {
-                case .timerCancelled: guard Task.isCancelled else { continue }
-                case .timedOut: isLate = true
-                case .interrupted: isInterrupted = true
-                case .stopped: isStopped = true
-                case .ended(let error):
-                    group.cancelAll()
-                    alarm?.cancel()
-                    await alarm?.value
-                    // If the shutdown or an interruption has cancelled the send, its error comes from that and not from
-                    // the region.
-                    if isStopped, error != nil { return .givenBack }
-                    if isInterrupted, error != nil { return .interrupted }
-                    if isLate, error != nil { return .unavailable(.timeout(milliseconds: timeout, sending: batch)) }
-                    return outcome(error)
-                }
-                group.cancelAll()
-                alarm = alarm ?? watchdog.start(expiredTimeout: isLate ? timeout : nil)
-            }
-            return .givenBack
+        }
+        let error = await withTaskCancellationHandler {
+            await send.run(body)
+        } onCancel: {
+            cancel(for: .caller)
+        }
+        let (_, cause, alarm) = state.withLock { state in
+            state.hasEnded = true
+            return state
+        }
+        timers.cancel()
+        alarm?.cancel()
+        await alarm?.value
+        // If the send was cancelled, its error comes from that and not from the region.
+        switch cause {
+        case .shutdown where error != nil: return .givenBack
+        case .interruption where error != nil: return .interrupted
+        case .timeout where error != nil: return .unavailable(.timeout(milliseconds: timeout, sending: batch))
+        default: return outcome(error)
         }
     }
 
@@ -121,7 +117,7 @@ struct ReplaySend: Sendable {
 
     /// Sleeps; returns false if the task was cancelled first.
     private func sleep(_ milliseconds: Int64) async -> Bool {
-        (try? await time.sleep(milliseconds: milliseconds)) != nil
+        (try? await time.sleepUntilUnlikelyTimeout(milliseconds: milliseconds)) != nil
     }
 }
 
