@@ -86,7 +86,8 @@ import Testing
         let queue = try #require(try await other.statistics().first { $0.region == "eu" })
         #expect(queue.entries == 100 && queue.storedBytes < queue.rawBytes / 2)
         let liveBytes = try #require(try await live.statistics().first { $0.region == "eu" }).storedBytes
-        #expect(liveBytes < queue.rawBytes)
+        // The header of a block alone has over 100 bytes.
+        #expect(liveBytes < 40 * queue.entries)
         await other.close()
         await plugs.end()
     }

@@ -68,8 +68,8 @@ extension ReplayStore {
             var rewriting = Rewriting(purpose)
             // A replica checkpoints so often that a slow writer leaves it with many small blocks.
             rewriting.mergesBlocks = view.superblock.mode != .local
-            // Larger blocks would shrink little, and every snapshot would compress the whole backlog again.
-            rewriting.mergedEntriesMax = 16
+            // Larger blocks would shrink by about a tenth, and every snapshot would compress the whole backlog again.
+            rewriting.mergedEntriesMax = 64
             rewriting.keepsDictionaries = true
             var rewrite = StoreRewrite(rewriting: rewriting, codec: codec)
             let superblock = try rewrite.copy(view, to: builder)
