@@ -65,7 +65,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Region {{ $labels.region }} has {{ $value }} dead letters. These writes are not delivered until you retry them."
+          summary: "Region {{ $labels.region }} has {{ $value }} dead letters. These writes are not delivered. Read their reasons before you retry them."
           page: Runbook.md#a-region-refuses-a-write
 
       - alert: HoldfastNeedsResync

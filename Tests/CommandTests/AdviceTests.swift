@@ -74,8 +74,8 @@ import Testing
             let outcome = try Tool.run(arguments)
             #expect(outcome.status == 66, "\(arguments): \(outcome.errorOutput)")
             #expect(!outcome.errorOutput.contains("init"), "\(arguments): \(outcome.errorOutput)")
-            let doubt = arguments.last == file ? "the file is truncated" : "the disk is mounted"
-            #expect(outcome.errorOutput.contains("Check the path, and whether \(doubt)."), "\(arguments)")
+            let doubt = arguments.last == file ? "it is truncated" : "the disk is mounted"
+            #expect(outcome.errorOutput.lowercased().contains("check the path, and whether \(doubt)."), "\(arguments)")
         }
         #expect(
             try Tool.run(["restore", nope, "--to", nope + "-new"]).errorOutput.contains(

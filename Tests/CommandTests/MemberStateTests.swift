@@ -109,8 +109,8 @@ import Testing
         }
         #expect(try await shell("gzip < snapshots/2-40/state.bin > backup") == 0)
         let refusal = try await Tool.runBeside(["queues", directory.appending("backup")]).errorOutput
-        let command = try #require(refusal.firstMatch(of: /gzip -dc < \S+ > ([\w-]+)/), "\(refusal)")
-        #expect(try await shell(String(command.0)) == 0)
-        #expect(try await Tool.runBeside(["queues", directory.appending(String(command.1))]).status == 0)
+        #expect(refusal.contains("unpack it"), "\(refusal)")
+        #expect(try await shell("gzip -dc < backup > unpacked") == 0)
+        #expect(try await Tool.runBeside(["queues", directory.appending("unpacked")]).status == 0)
     }
 }

@@ -28,8 +28,12 @@ struct Endpoint: Sendable, Hashable, CustomStringConvertible {
             )
         }
         guard let parts = URLComponents(string: text.contains("://") ? text : "//" + text),
-            let port = parts.port, (1...65_535).contains(port), text.wholeMatch(of: #/.*:[0-9]+/*/#) != nil
-        else { throw .invalid(field: "endpoints", "Endpoint \(number) has no port. Write it as HOST:PORT.") }
+            let port = parts.port, (1...65_535).contains(port),
+            text.wholeMatch(of: #/(https?://)?[^/]*:[0-9]+/*/#) != nil
+        else {
+            let cause = "has no port, or has a path or an unknown scheme"
+            throw .invalid(field: "endpoints", "Endpoint \(number) \(cause). Write it as HOST:PORT.")
+        }
         guard parts.scheme == nil || parts.scheme == (isEncrypted ? "https" : "http") else {
             throw .invalid(
                 field: "endpoints",

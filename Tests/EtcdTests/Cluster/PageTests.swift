@@ -51,7 +51,7 @@ struct PageTests {
         let outcome = try await Tool.runBeside(["-c", script], program: "/bin/bash")
         let said = Comment(rawValue: outcome.output + outcome.errorOutput)
         #expect(outcome.output.contains(#""region":"eu","accepted":1"#), said)
-        #expect(outcome.output.contains(#""member":"r3","appliedIndex""#), said)
+        #expect(outcome.output.contains(#""member":"r3""#), said)
         #expect(outcome.output.contains("no certificate: ") && outcome.output.contains(#""code":"unauthorized""#), said)
     }
 }

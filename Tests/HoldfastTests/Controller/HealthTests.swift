@@ -16,12 +16,14 @@ import Testing
         let controller = deployment.controller
         #expect(await controller.health().totalUse == nil)
         try await controller.setTotalLimits(TotalLimits(entriesMax: 10))
-        try await controller.append((1...7).map { write($0) }, to: region)
+        try await controller.append((1...6).map { write($0) }, to: region)
         #expect(await controller.health().isGood)
-        try await controller.append([write(8)], to: region)
+        // The other regions have reserved shares, so this queue can hold only eight entries.
+        try await controller.append([write(7)], to: region)
         var health = await controller.health()
-        #expect((health.totalUse, health.isGood) == (0.8, false))
+        #expect((health.totalUse, health.isGood) == (0.7, false))
         #expect(health.description.contains("; above 80 % of the limit of all queues; "))
+        try await controller.append([write(8)], to: region)
         try await controller.append([write(1)], to: ["us-east-1", "ap-northeast-1"])
         health = await controller.health()
         #expect((health.totalUse, health.concerns) == (1, ["at the limit of all queues"]))

@@ -101,7 +101,8 @@ private struct ConfigurationReader: Sendable {
         } catch {
             switch error {
             case .syntax(let line):
-                let rule = "define each key once, as key = \"value\" with straight quotes, and begin comments with #"
+                let rule =
+                    "define each key once, as key = \"value\" with straight quotes and plain spaces, and begin comments with #"
                 document = .failure(invalid(line, "it is not valid TOML; \(rule)"))
             case .unavailable(let reason):
                 return .failure(Failure(.inUse, "The configuration file '\(path)' was not read: \(reason)."))

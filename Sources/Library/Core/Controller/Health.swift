@@ -115,6 +115,7 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
             let names = skippedSuccessors.map(\.rawValue).joined(separator: ", ")
             concerns.append("no automatic failover, because no heartbeats or lease requests arrive from \(names)")
         }
+        if needsPrimaryNamed { concerns.append("no region gets a lease until the primary is named") }
         if backlog != nil { concerns.append("the primary has not received the writes from before its promotion") }
         if let totalPressure, totalPressure >= ProblemKind.limitUseMax {
             concerns.append(totalPressure >= 1 ? "at the limit of all queues" : "above 80 % of the limit of all queues")

@@ -46,7 +46,8 @@ public struct SyncOutcome: Sendable, Hashable {
     public var gone: UInt64
     /// Whether the region is marked as lacking writes.
     public var needsResync: Bool
-    /// Whether the region has certainly received every entry before the token.
+    /// Whether the region has received every entry that was in its queue when the token was taken, and lacks none that
+    /// it is marked for. An entry that an operator dropped before that moment does not count.
     public var isComplete: Bool { parked == 0 && gone == 0 && !needsResync }
 
     package init(parked: UInt64, gone: UInt64, needsResync: Bool) {

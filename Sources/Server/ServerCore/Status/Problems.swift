@@ -338,8 +338,8 @@ extension ClusterStatus {
         Problem(
             .deadLetters,
             text: region.dead == 1
-                ? "\(region.region) has 1 dead letter. It is not sent until you retry it."
-                : "\(region.region) has \(region.dead) dead letters. They are not sent until you retry them.",
+                ? "\(region.region) has 1 dead letter, which is not sent. Read its reason before you retry it."
+                : "\(region.region) has \(region.dead) dead letters, which are not sent. Read their reasons before you retry them.",
             next: "curl \(shellQuoted(address + "/dlq?region=\(region.region)"))"
         )
     }
