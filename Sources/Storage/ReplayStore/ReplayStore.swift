@@ -288,6 +288,11 @@ package final class ReplayStore: Sendable {
         }
     }
 
+    /// Runs a blocking call for the store's disk without blocking a thread of Swift's pool.
+    package func waitingForDisk<Value: Sendable>(_ call: @escaping @Sendable () -> Value) async -> Value {
+        await withCheckedContinuation { waiting in runOnReader { waiting.resume(returning: call()) } }
+    }
+
     /// Runs work that may wait for the disk on a reader thread; `close` waits for it once it has begun.
     func runOnReader(isExclusive: Bool = false, _ work: @escaping @Sendable () -> Void) {
         readers.run { [readQueue] in readQueue.sync(flags: isExclusive ? .barrier : [], execute: work) }

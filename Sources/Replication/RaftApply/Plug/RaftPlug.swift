@@ -226,7 +226,7 @@ public final class RaftPlug: Sendable {
     public func close() async {
         running.cancel()
         await running.value
-        engine.storeKnownMembers()
+        await engine.storeKnownMembers()
         engine.close()
         await replica.stateMachine.close()
     }
@@ -236,7 +236,7 @@ public final class RaftPlug: Sendable {
         let pause = try await pauseApplyLoop()
         defer { pause.resume() }
         // The engine need not deliver the entries again that have added or forgotten a member.
-        engine.storeKnownMembers()
+        await engine.storeKnownMembers()
         return try await engine.applier.storeProcessedIndex()
     }
 

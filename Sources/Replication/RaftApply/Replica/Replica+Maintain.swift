@@ -68,7 +68,7 @@ extension Replica {
             if case .callbacks(let engine) = source {
                 engine.applier.queue.expediteNext()
                 try await checkForOnlyMember(engine, isIdle: isIdle)
-                engine.storeKnownMembers()
+                await engine.storeKnownMembers()
             }
             follower?.storeLastReport()
             if !isIdle { rounds.liveBytes = try await stateMachine.store.pageBytes().live }

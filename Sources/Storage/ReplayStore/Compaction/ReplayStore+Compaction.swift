@@ -79,11 +79,9 @@ extension ReplayStore {
     private func measureDisk() async -> (fileBytes: UInt64, freeBytes: UInt64) {
         // A quota or a limit of the process does not show in the free space of the file system.
         let isFull = groupCommit.hasRunOutOfSpace.withLock { $0 }
-        return await withCheckedContinuation { [path = files.path] waiting in
-            runOnReader {
-                let freeBytes = isFull ? 0 : (try? FileSystem.freeBytes(at: path)) ?? .max
-                waiting.resume(returning: (UInt64((try? FileSystem.size(of: path)) ?? 0), freeBytes))
-            }
+        return await waitingForDisk { [path = files.path] in
+            let freeBytes = isFull ? 0 : (try? FileSystem.freeBytes(at: path)) ?? .max
+            return (UInt64((try? FileSystem.size(of: path)) ?? 0), freeBytes)
         }
     }
 
