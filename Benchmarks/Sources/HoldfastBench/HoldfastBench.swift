@@ -27,6 +27,8 @@ struct HoldfastBench {
         do {
             if let served = options.served {
                 try await Serving.run(served)
+            } else if let service = options.service {
+                try await ServiceRate.run(service, rounds: options.roundsWanted, seed: options.seed)
             } else if let counts = options.counts {
                 try await count(options, works, counts)
             } else {

@@ -17,6 +17,8 @@ struct Options: Sendable {
     var accepts = false
     /// The store that is kept open for the clients of its socket; nil if the work is measured here.
     var served: String?
+    /// The directory of the store for ``ServiceRate``.
+    var service: String?
     var wantsHelp = false
     var wantsList = false
 
@@ -24,6 +26,7 @@ struct Options: Sendable {
         usage: Tools/bench [--smoke | --full] [--only NAME]... [--peer NAME]... [--rounds N] [--seed N]
                            [--directory DIR] [--json FILE] [--plot FILE] [--table FILE]
                Tools/bench --list [--full]
+               Tools/bench --interfaces [--node PATH] [--rounds N] [--seed N]
 
           --smoke          a short list with few rounds, about a minute of measuring; the default
           --full           every work, 5 rounds: about 20 minutes
@@ -75,6 +78,7 @@ struct Options: Sendable {
                 seed = number
             case "--directory": directory = try value()
             case "--serve": served = try value()
+            case "--service": service = try value()
             case "--json": json = try value()
             case "--counts": counts = try value()
             case "--accept": accepts = true
