@@ -149,9 +149,12 @@ package final class ControlSession: Sendable {
             return try await target.changeLimits(of: region, ifEpoch: epoch) { try $0.changed(by: fields) }.members
         }
         _ = try JSONFields(.object(fields.all.filter { $0.0 != "epoch" }), known: TotalLimits.names)
-        return try await target.replace(ifEpoch: epoch, { try $0.changed(by: fields) }, by: { .setTotalLimits($0) }) {
-            try await store.totalLimits()
-        }.members
+        return try await target.replace(
+            ifEpoch: epoch,
+            { try $0.changed(by: fields) },
+            by: { .setTotalLimits($0) },
+            reading: { try await store.totalLimits() }
+        ).members
     }
 
     private func retry(_ fields: JSONFields, _ target: any ControlTarget) async throws -> ControlMessage {

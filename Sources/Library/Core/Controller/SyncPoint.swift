@@ -46,8 +46,9 @@ public struct SyncOutcome: Sendable, Hashable {
     public var gone: UInt64
     /// Whether the region is marked as lacking writes.
     public var needsResync: Bool
-    /// Whether the region has received every entry that was in its queue when the token was taken, and lacks none that
-    /// it is marked for. An entry that an operator dropped before that moment does not count.
+    /// Whether the region has received every entry that was queued when the token was taken, and is not marked.
+    ///
+    /// An entry that an operator had dropped before that moment does not count.
     public var isComplete: Bool { parked == 0 && gone == 0 && !needsResync }
 
     package init(parked: UInt64, gone: UInt64, needsResync: Bool) {

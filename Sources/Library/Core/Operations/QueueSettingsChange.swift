@@ -53,9 +53,12 @@ extension ControlTarget {
     func changeLimits(of region: RegionID, ifEpoch: UInt64?, _ change: (QueueLimits) throws -> QueueLimits)
         async throws -> QueueLimits
     {
-        try await replace(ifEpoch: ifEpoch, change, by: { .setLimits(region, $0) }) {
-            try await store.statistics(of: region).limits
-        }
+        try await replace(
+            ifEpoch: ifEpoch,
+            change,
+            by: { .setLimits(region, $0) },
+            reading: { try await store.statistics(of: region).limits }
+        )
     }
 
     func replace<Settings>(

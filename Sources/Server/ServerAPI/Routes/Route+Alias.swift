@@ -12,6 +12,7 @@ extension Route {
     ///   - body: The schema of the arguments that are in the body.
     ///   - result: The schema of the response, which selects its fields from the operation's result.
     ///   - handler: Runs the operation with the closure that it gets, if the route has more to do.
+    /// - Returns: A route for POST with the role, the summary and the parameters of the operation.
     static func alias(
         of name: String,
         at path: String? = nil,

@@ -45,7 +45,7 @@ extension QueueEntry {
 extension ListPrinter {
     /// Prints an entry with the cells of ``QueueEntry/cells(_:_:)``, but without the cost of creating its fields.
     func row(_ entry: QueueEntry, of region: RegionID, _ form: ValueForm) throws {
-        try row(json: { entry.jsonWithBoundary(region, form) }, columns: { entry.cells(region, form) }) { cells in
+        try row(json: entry.jsonWithBoundary(region, form), columns: entry.cells(region, form)) { cells in
             cells.add(region.rawValue)
             cells.add(entry.position)
             cells.add(entry.write.origin.rawValue)

@@ -45,14 +45,16 @@ final class ListPrinter {
 
     /// Prints a row; evaluates only the argument that the format needs.
     func row(_ json: @autoclosure () -> JSON, _ fields: @autoclosure () -> [Field]) throws {
-        try row(json: json, columns: fields) { [format] cells in
+        try row(json: json(), columns: fields()) { [format] cells in
             if format == .csv { return CSV.add(fields(), to: &cells) }
             for field in fields() where field.column != nil { cells.add(field.text) }
         }
     }
 
     /// Prints a row whose cells `fill` adds; only the first row calls `fields`, which defines the columns.
-    func row(json: () -> JSON, columns fields: () -> [Field], _ fill: (inout Cells) -> Void) throws {
+    func row(json: @autoclosure () -> JSON, columns fields: @autoclosure () -> [Field], _ fill: (inout Cells) -> Void)
+        throws
+    {
         count += 1
         if !format.isJSON {
             cells.removeAll()
