@@ -122,15 +122,15 @@ final class Nemesis: @unchecked Sendable {
         let heal: @Sendable () async -> Void = {
             member.diskFaults.is_full = false
             guard isImporting else { return }
-            Task {
-                await client.retrying { controller in
-                    while let last = try await controller.head(of: region, entriesMax: 4).last {
-                        _ = try await controller.deployment.acknowledge(region, through: last.position, ifEpoch: nil)
-                    }
-                }
-            }
+            Task { await client.retrying { try await Self.consumeBulkQueue($0) } }
         }
         return Injection(heal: heal, refusesWrites: true)
+    }
+
+    static func consumeBulkQueue(_ controller: Controller) async throws {
+        while let last = try await controller.head(of: bulkRegion, entriesMax: 4).last {
+            _ = try await controller.deployment.acknowledge(bulkRegion, through: last.position, ifEpoch: nil)
+        }
     }
 
     private func harmClock(of member: Member, _ fault: Fault) -> Injection {

@@ -191,7 +191,15 @@ final class Restorer: @unchecked Sendable {
         if state.leases.awaitsPrimary { report.count(.namedPrimary) }
         // The application resynchronises its regions itself.
         for region in [primary] + cluster.configuration.regions where !KeyValueStore.regions.contains(region) {
-            _ = await client.retrying { try await $0.deployment.clearResync(region) }
+            _ = await client.retrying { controller in
+                do {
+                    return try await controller.deployment.clearResync(region)
+                } catch let error as HoldfastError where error.code == .replayPending && region == Nemesis.bulkRegion {
+                    // A mark stays while older entries are queued, and no replay delivers those of this queue.
+                    try await Nemesis.consumeBulkQueue(controller)
+                    throw error
+                }
+            }
         }
     }
 
