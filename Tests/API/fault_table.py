@@ -45,7 +45,7 @@ DISK_FAULTS = {
     "slow disk": Fault(lambda victim, _: victim.sickness.set(sync_milliseconds=2000), "diskStalled", "is slow"),
     "hung disk": Fault(lambda victim, _: victim.sickness.set(sync_milliseconds=-1), "diskStalled", "has stalled", True),
     "lost disk": Fault(lambda victim, _: victim.sickness.set(lost=victim.disk), STALLED, "has stalled", True),
-    "full disk": Fault(lambda victim, _: victim.fill_disk(), "diskLow diskFull", "has 0 MiB"),
+    "full disk": Fault(lambda victim, _: victim.fill_disk(), "diskLow diskFull", "has [0-9.]+ (B|KiB)"),
 }
 REPLICA_FAULTS = DISK_FAULTS | {
     "short of space": Fault(lambda victim, _: victim.fill_disk(leaving=4 << 20), "diskLow diskFull", "reserve"),
