@@ -2290,7 +2290,8 @@ def number_of(name: str) -> int:
 
 def module_of(file: str) -> str:
     parts = file.split("/")
-    return "/".join(parts[: 3 if parts[1] in ("HTTP", "Replication", "Storage", "Support") else 2])
+    is_group = parts[1] in ("HTTP", "Library", "Replication", "Server", "Storage", "Support")
+    return "/".join(parts[: 3 if is_group else 2])
 
 
 def needs_servers(file: str, suites: str) -> bool:
