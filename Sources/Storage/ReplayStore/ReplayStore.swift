@@ -293,7 +293,7 @@ package final class ReplayStore: Sendable {
         await withCheckedContinuation { waiting in runOnReader { waiting.resume(returning: call()) } }
     }
 
-    /// Runs work that may wait for the disk on a reader thread; `close` waits for it once it has begun.
+    /// Runs blocking I/O on a reader thread; `close` waits for work that has already started.
     func runOnReader(isExclusive: Bool = false, _ work: @escaping @Sendable () -> Void) {
         readers.run { [readQueue] in readQueue.sync(flags: isExclusive ? .barrier : [], execute: work) }
     }

@@ -4,6 +4,7 @@
 ///
 /// `Task.immediate` returns its handle only at the first suspension, which is too late for work that blocks.
 @safe package final class InlineTask: Sendable {
+    /// `@unchecked`, because the compiler cannot verify that the handle is used only while its task runs.
     @safe private struct State: @unchecked Sendable {
         var task: UnsafeCurrentTask?
         var isCancelled = false
@@ -20,7 +21,7 @@
         }
     }
 
-    /// Runs `body`, and returns its error; call it only once.
+    /// Runs `body` as the child task, and returns its error, if any; each instance runs only one task.
     package func run(_ body: @escaping @Sendable () async throws -> Void) async -> (any Error)? {
         await withTaskGroup(of: (any Error)?.self) { group in
             group.addImmediateTask { [state] in

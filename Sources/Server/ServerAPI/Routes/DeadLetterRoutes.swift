@@ -148,17 +148,3 @@ private struct DeadLetterRequest {
         )
     }
 }
-
-extension DeadLetter {
-    /// The dead letter as a JSON object, with the same field names as in the output of `holdfast dlq`.
-    fileprivate func json(_ form: ValueForm) -> JSON {
-        .object(
-            [
-                ("region", .string(region.rawValue)), ("position", .unsigned(position)),
-                ("cause", .string(causeName)), ("attempts", .unsigned(UInt64(attempts))),
-                ("parkedAtMs", .integer(parkedAt.milliseconds)), ("enqueuedAtMs", .integer(enqueuedAt.milliseconds)),
-                ("reason", .string(reason)),
-            ] + write.members(form)
-        )
-    }
-}
