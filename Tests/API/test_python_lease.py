@@ -216,14 +216,15 @@ class DefaultEpochTest(ProgramTest):
             return True
         return False
 
-    def test_only_the_appends_of_the_block_through_its_client_carry_the_epoch(self) -> None:
+    def test_the_appends_through_the_client_of_a_running_block_carry_its_epoch(self) -> None:
         with self.lease.write(wait=60):
             self.fail_over()
             self.assertTrue(self.is_fenced())
             self.assertEqual(len(self.client.read("ap")), 0)
             self.assertFalse(self.is_fenced(epoch=2))
             self.assertFalse(self.is_fenced(self.enterContext(holdfast.Client(self.node.url))))
-            self.assertFalse(contextvars.Context().run(self.is_fenced))
+            with ThreadPoolExecutor() as pool:
+                self.assertTrue(pool.submit(self.is_fenced).result())
             child = multiprocessing.get_context("fork").Process(target=lambda: sys.exit(self.is_fenced()))
             child.start()
             child.join()

@@ -124,6 +124,7 @@ class _Keeper:
         self._stopped, self._fork_barrier = threading.Event(), ForkBarrier()
         # The blocks of `Lease.write` that are running. They are added under the lock.
         self.writes: set[object] = set()
+        transport.running_writes.append(self.writes)
         # The lock guards the fields below it. It is taken directly, because `with` on a condition runs Python code, in
         # which an exception from a signal handler would leak the lock.
         self._lock = threading.RLock()

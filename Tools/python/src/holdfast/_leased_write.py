@@ -35,8 +35,15 @@ class LeasedWrite:
 
 
 def epoch_of_write(transport: Transport) -> int | None:
-    """The epoch of the innermost running block whose lease uses `transport`; None if the caller is in no such block."""
+    """The epoch of a running block whose lease uses `transport`; None if there is no such block.
+
+    The caller's innermost block counts first. Otherwise the caller may be a pool's thread that works for any of the
+    blocks, so it gets the lowest epoch, which can only cause a refusal.
+    """
     for write in _entered.get():
         if write.transport is transport and write.is_running:
             return write.epoch
-    return None
+    # Copying a set is atomic, whereas another thread could change it during an iteration.
+    blocks = [write for running in transport.running_writes for write in running.copy()]
+    epochs = (write.epoch for write in blocks if isinstance(write, LeasedWrite) and write.is_running)
+    return min(filter(None, epochs), default=None)
