@@ -6,10 +6,7 @@ metadata:
   name: holdfast
 data:
   regions.toml: |
-    [deployment]
-    local = "us"
-    regions = ["us", "eu"]
-
+    # No deployment is declared, because a lost volume would then come back as an empty store that looks healthy.
     [regions.eu]
     url = "https://eu.example/writes"
     headers = { Authorization = "Bearer ${EU_TOKEN}" }

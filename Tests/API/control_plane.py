@@ -117,6 +117,8 @@ class ControlPlaneTest(ManifestTest):
         if pod.container["image"] == BROKEN:
             pod.container["args"].append("--probe-listen=wrong")
         pod.start()
+        if not self.pods and "etcd" not in sources["holdfast"]:
+            pod.configure()
         self.pods[name], reported = pod, None
         while not self.has_ended.wait(0.2) and "deletionTimestamp" not in self.api.get(path).json()["metadata"]:
             if (is_ready := pod.probe("readinessProbe") == 200) != reported:

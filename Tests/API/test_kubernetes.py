@@ -73,6 +73,17 @@ class Pod:
         assert is_live, (self.root / "log").read_text()
         return self.probe("readinessProbe") == 200
 
+    def refusal(self, path: str, body: str) -> str | None:
+        try:
+            self.post(path, body)
+        except (OSError, AssertionError) as error:
+            return str(error)
+        return None
+
+    def configure(self) -> None:
+        """Creates the deployment of a single node, once its store is open."""
+        until(lambda: self.refusal("/configure", '{"local":"us","regions":["us","eu"]}') is None)
+
     def stop(self, by: int = signal.SIGTERM) -> int:
         self.process.send_signal(by)
         return self.process.wait(60)
@@ -131,6 +142,8 @@ class KubernetesTest(ManifestTest):
         for pod in pods:
             pod.start()
             self.addCleanup(pod.stop, signal.SIGKILL)
+            if len(pods) == 1:
+                pod.configure()
             until(pod.is_ready)
             append([pod])
         # A rolling update begins with the highest ordinal.
@@ -154,6 +167,12 @@ class KubernetesTest(ManifestTest):
         until(lambda: len(set(back.received)) == len(keys))
         token = sources["holdfast-tokens"]["eu-token"].strip()
         self.assertEqual(list(dict.fromkeys(back.received)), [(key, f"Bearer {token}") for key in keys])
+        if len(pods) == 1:
+            pods[0].stop()
+            shutil.rmtree(pods[0].root)
+            pods[0].start()
+            until(lambda: "notConfigured" in (pods[0].refusal("/append?region=eu", writes([1])) or ""))
+            self.assertFalse(pods[0].is_ready())
 
     def test_one_node(self) -> None:
         self.roll_out("node.yaml")
