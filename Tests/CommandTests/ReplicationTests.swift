@@ -66,6 +66,16 @@ struct ReplicationTests {
         }
     }
 
+    @Test("verify does not succeed while it skips a table") func skippedTable() async throws {
+        try await WALDeployment.run { d in
+            try await d.us.submit("a", "CREATE VIRTUAL TABLE notes USING fts5(text)")
+            let outcome = try await run("replication verify STORE --within 10m", d)
+            #expect(outcome.status == 75 && outcome.errorOutput.contains("not all tables"), "\(outcome)")
+            try await d.us.submit("b", "DROP TABLE notes")
+            #expect(try await run("replication verify STORE --within 10m", d).status == 0)
+        }
+    }
+
     @Test("an operator can reset the log, and let the reset finish without a region") func reset() async throws {
         try await WALDeployment.run { d in
             d.eu.faults.withLock { $0.isUnreachable = true }
