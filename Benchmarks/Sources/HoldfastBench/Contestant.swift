@@ -224,10 +224,35 @@ final class HoldfastContestant: Contestant {
         }
     }
 
-    /// Measures a second replica while it applies the log that the first one has written.
+    func deliver() async throws -> Cost {
+        let (controller, count) = (try opened(), Int(next - head))
+        head = next
+        return try await Cost.of(count) { try await ServiceRate.deliverByService(controller, to: Self.region) }
+    }
+
+    func apply(_ records: Records, batch: Int, at directory: String) async throws -> Cost {
+        try await withSecondReplica(records, batch: batch, at: directory) { replica, log in
+            try await Cost.of(records.count) { for entry in log { try await replica.apply(entry: entry) } }
+        }
+    }
+
+    func snapshot(_ records: Records, batch: Int, at directory: String) async throws -> Cost {
+        try await withSecondReplica(records, batch: batch, at: directory) { replica, log in
+            for entry in log { try await replica.apply(entry: entry) }
+            _ = try await replica.sync()
+            return try await Cost.of(records.count) { _ = try await replica.writeSnapshot(to: directory + "/snapshot") }
+        }
+    }
+
+    /// Lets `measure` apply the log that one replica has written to a second one.
     ///
     /// Both must have the same state in the end.
-    func apply(_ records: Records, batch: Int, at directory: String) async throws -> Cost {
+    private func withSecondReplica(
+        _ records: Records,
+        batch: Int,
+        at directory: String,
+        _ measure: (FailoverStateMachine, [LogEntry]) async throws -> Cost
+    ) async throws -> Cost {
         try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: false)
         defer { try? FileManager.default.removeItem(atPath: directory) }
         // Under valgrind there is no address space for two more maps of the usual size.
@@ -252,9 +277,7 @@ final class HoldfastContestant: Contestant {
         running.cancel()
         _ = await running.result
         let reader = try await FailoverStateMachine.open(at: directory + "/2", cluster: cluster, options: options)
-        let cost = try await Cost.of(records.count) {
-            for entry in log.entries { try await reader.apply(entry: entry) }
-        }
+        let cost = try await measure(reader, Array(log.entries))
         guard try await reader.digest() == writer.digest() else {
             throw BenchError("\(name): two replicas that applied the same log have different states")
         }

@@ -81,7 +81,8 @@ struct HoldfastBench {
     /// Whether a signal has asked the program to end.
     private static let isEnding = Mutex(false)
 
-    private static func measure(_ options: Options, _ works: [Work]) async throws {
+    /// On the main actor, each turn of Holdfast would include two changes of threads, which the peers' turns leave out.
+    @concurrent private static func measure(_ options: Options, _ works: [Work]) async throws {
         let directory: String
         let lines: Lines?
         do throws(BenchError) {

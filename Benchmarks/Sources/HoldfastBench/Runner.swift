@@ -162,6 +162,11 @@ struct Runner {
             try await fill(records, records.count, &seat)
             return try await contestant.acknowledge(batch: batch)
         case .apply(let batch): return try await contestant.apply(records, batch: batch, at: seat.path + "/replicas")
+        case .snapshot(let batch):
+            return try await own(contestant).snapshot(records, batch: batch, at: seat.path + "/replicas")
+        case .service:
+            try await fill(records, records.count, &seat)
+            return try await own(contestant).deliver()
         case .churn:
             var cost = Cost(entries: records.count, nanoseconds: 0, cpuNanoseconds: 0)
             for part in all.parts(of: Work.group) {
@@ -176,6 +181,13 @@ struct Runner {
             return try await contestant.compact(seat.path)
         case .disk, .open: preconditionFailure("\(work.name) has no turns")
         }
+    }
+
+    private func own(_ contestant: any Contestant) throws -> HoldfastContestant {
+        guard let own = contestant as? HoldfastContestant else {
+            throw BenchError("\(contestant.name) has no such work")
+        }
+        return own
     }
 
     // MARK: Verifying
@@ -212,8 +224,11 @@ struct Runner {
         } else {
             _ = try await seat.contestant.read(max: Int.max, into: &sum)
         }
-        // This work acknowledges the entries without reading them.
-        if case .acknowledge = work.job { seat.expected = RecordSum() }
+        switch work.job {
+        // This work acknowledges the entries without looking at them.
+        case .acknowledge, .service: seat.expected = RecordSum()
+        default: break
+        }
         try check(sum, seat.expected, work, seat.contestant)
         await seat.contestant.close()
         try? FileManager.default.removeItem(atPath: seat.path)

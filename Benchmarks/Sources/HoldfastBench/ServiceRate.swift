@@ -36,7 +36,8 @@ enum ServiceRate {
         await controller.close()
     }
 
-    private static func deliverByService(_ controller: RegionFailoverController, to region: RegionID) async throws {
+    /// Returns once a `ReplayService` has delivered the whole queue to a closure that does nothing.
+    static func deliverByService(_ controller: RegionFailoverController, to region: RegionID) async throws {
         let last = try await controller.statistics().first { $0.region == region }?.nextPosition ?? 0
         // Waiting for a sync point would wake this task after every batch, which a loop does not pay for.
         let (ends, end) = AsyncStream<Void>.makeStream()

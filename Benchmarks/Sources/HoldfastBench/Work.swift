@@ -14,6 +14,10 @@ enum Job: Sendable {
     case acknowledge(batch: Int)
     /// Applies replicated commands one after the other, each of which appends this number of entries.
     case apply(batch: Int)
+    /// Writes the snapshot of a replica whose commands have each appended this number of entries.
+    case snapshot(batch: Int)
+    /// Delivers all entries to a closure with `ReplayService`.
+    case service
     /// Appends 256 entries, then reads and acknowledges the 256 oldest, and so on, like a reader that is far behind.
     case churn
     /// Returns unused space to the disk, after nine tenths of the entries were acknowledged.
@@ -54,6 +58,8 @@ struct Work: Sendable {
         case .replay: "replay-\(suffix)"
         case .acknowledge(let batch): "acknowledge-\(batch)-\(suffix)"
         case .apply(let batch): "apply-\(batch)-\(suffix)"
+        case .snapshot(let batch): "snapshot-\(batch)-\(suffix)"
+        case .service: "service-\(suffix)"
         case .churn: "churn-\(pending)-\(suffix)"
         case .compact: "compact-\(suffix)"
         case .disk(let after?): "disk-after-\(after)-\(suffix)"
@@ -75,6 +81,8 @@ struct Work: Sendable {
         case .replay: "drain and acknowledge \(Self.group) at a time, durable each, \(values)"
         case .acknowledge(let batch): "acknowledge \(batch) at a time, durable each, by processor time, \(values)"
         case .apply(let batch): "apply replicated commands of \(batch) writes, by processor time, \(values)"
+        case .snapshot(let batch): "snapshot of a replica after commands of \(batch) writes, \(values)"
+        case .service: "deliver to a closure with ReplayService, \(values)"
         case .churn: "append \(Self.group), then read and acknowledge the \(Self.group) oldest, and again, \(values)"
         case .compact: "compact after nine tenths were acknowledged, \(values)"
         case .disk(let after?): "bytes on disk after \(after), \(values)"
@@ -86,7 +94,7 @@ struct Work: Sendable {
     /// The unit of its figures.
     var unit: String {
         switch job {
-        case .append, .callers, .tasks, .drain, .replay, .churn: "entries/s"
+        case .append, .callers, .tasks, .drain, .replay, .churn, .snapshot, .service: "entries/s"
         case .acknowledge, .apply: "entries/CPU s"
         case .compact: "ms"
         case .disk: "B/payload B"
@@ -98,8 +106,8 @@ struct Work: Sendable {
     var batches: Int {
         switch job {
         case .append(let batch), .acknowledge(let batch), .apply(let batch): entries / batch
-        case .replay, .churn: entries / Self.group
-        case .callers, .tasks, .drain, .compact, .disk, .open: 1
+        case .replay, .churn, .service: entries / Self.group
+        case .callers, .tasks, .drain, .compact, .disk, .open, .snapshot: 1
         }
     }
 
@@ -132,6 +140,7 @@ struct Work: Sendable {
         case _ where isVariant && kind != .json: false
         // This shows how the cost grows with the number of pending entries, for Holdfast alone.
         case .append where pending > 0, .replay where pending > 0: name.hasPrefix("holdfast")
+        case .snapshot, .service: name.hasPrefix("holdfast")
         case .compact: !PeerKind.all.contains { $0.name == name && !$0.canCompact }
         // The raw file has zeros in advance, so its size says nothing.
         case .disk: name != "raw-file"
@@ -182,6 +191,11 @@ struct Work: Sendable {
         // Batches that end inside blocks.
         Work(job: .acknowledge(batch: 200), kind: .json, valueSize: 128, entries: 256 * 20),
         Work(job: .apply(batch: 256), kind: .json, valueSize: 128, entries: 256 * 20),
+        // Blocks that are small enough to be merged, but too large to be worth it.
+        Work(job: .snapshot(batch: 100), kind: .json, valueSize: 128, entries: 100 * 100),
+        Work(job: .service, kind: .json, valueSize: 128, entries: 256 * 20),
+        // Appends that exceed a batch.
+        Work(job: .service, kind: .json, valueSize: 16_384, entries: 256),
     ]
 
     /// The full list: a turn of a typical store takes about 0.2 s.
