@@ -147,7 +147,7 @@ extension WALRegion: ReplayTarget {
     package func exchange(_ message: [UInt8], for batch: ReplayBatch?) async throws -> [UInt8] {
         try probe()
         do {
-            let response = try await database.receive(message)
+            let response = try await database.receive(message, from: .anybody)
             responses.withLock { $0.append(String(decoding: response, as: UTF8.self)) }
             return response
         } catch {

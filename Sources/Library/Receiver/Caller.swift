@@ -9,7 +9,7 @@ public struct Caller: Sendable {
 
     /// Why the request is refused; nil if it is accepted.
     ///
-    /// Check it yourself before you read a large body, or pass a message to a method that takes no caller.
+    /// Check it yourself before you read a large body.
     public let refusal: String?
 
     private init(refusal: String?) { self.refusal = refusal }

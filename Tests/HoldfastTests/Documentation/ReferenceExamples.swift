@@ -58,7 +58,7 @@ func holdfastGRDB1(_ directory: String) async throws {
         func probe() {}
         func send(_ batch: ReplayBatch) { fatalError("Write-ahead replication calls only exchange.") }
         func exchange(_ message: [UInt8], for batch: ReplayBatch?) async throws -> [UInt8] {
-            try await database?.receive(message) ?? []
+            try await database?.receive(message, from: .anybody) ?? []
         }
     }
 

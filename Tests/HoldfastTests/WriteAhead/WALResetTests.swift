@@ -81,7 +81,7 @@ import Testing
         try await WALDeployment.run { d in
             let wal = try await d.wal
             let claim = #"replicate {"region":"eu","log":2,"replacing":1,"deployment":\#(wal.deployment)}"#
-            _ = try await d.eu.database.receive(claim.utf8)
+            _ = try await d.eu.database.receive(claim.utf8, from: .anybody)
             #expect(try d.eu.sql.run("SELECT CAST(log AS TEXT) FROM holdfast_position") == ["\(wal.id)"])
             let report = WALCommand.Report(log: wal.id - 1, cursor: DatabaseCursor(), matchesLog: false, through: nil)
             #expect(try await execute(.report("eu", report), d).events.isEmpty)
@@ -106,7 +106,8 @@ import Testing
             struct NoLink: ControllerLink { func send(_ message: [UInt8]) -> [UInt8] { [] } }
             let claim = #"replicate {"region":"us","log":2,"replacing":\#(wal.id),"deployment":\#(wal.deployment)}"#
             let response = try await ReplicatedDatabase("us", controller: NoLink(), connection: query) { _ in }.receive(
-                claim.utf8
+                claim.utf8,
+                from: .anybody
             )
             #expect(String(decoding: response, as: UTF8.self).contains(#""log":2,"position":{"index":2,"#))
         }

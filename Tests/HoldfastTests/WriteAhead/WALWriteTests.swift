@@ -243,7 +243,9 @@ import Testing
             for (message, expected) in [
                 (#"replicate {"region":"ap","log":1}"#, HoldfastError.Code.invalidConfiguration),
                 (#"{"origin":"us","sequence":1,"key":"k","value":"v"}"#, .malformedRequest),
-            ] { #expect(await code { try await d.eu.database.receive(message.utf8) } == expected) }
+            ] { #expect(await code { try await d.eu.database.receive(message.utf8, from: .anybody) } == expected) }
+            let stranger = Caller(authorization: nil, expecting: "secret")
+            #expect(await code { try await d.eu.database.receive([], from: stranger) } == .notPermitted)
             try await d.expectEqual("first=1")
             try await d.closeStore()
             let controller = try await RegionFailoverController.open(at: d.path, options: .small)

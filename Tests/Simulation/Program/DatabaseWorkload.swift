@@ -110,5 +110,5 @@ private final class Service: Region, @unchecked Sendable {
     }
 
     func receive(_ batch: ReplayBatch) { report.fail("\(id) has received writes outside the write-ahead log.") }
-    func receive(logMessage: [UInt8]) async throws -> [UInt8] { try await database.receive(logMessage) }
+    func receive(logMessage: [UInt8]) async throws -> [UInt8] { try await database.receive(logMessage, from: .anybody) }
 }

@@ -19,9 +19,9 @@ struct Pair: Sendable {
             sinks: ["us": toUS, "ap": toAP],
             backend: backend(ap)
         )
-        link.connect { await home.answer($0) }
+        link.connect { await home.respond(to: $0, from: .anybody).body }
         toUS.connect { try await primary.receive($0) }
-        toAP.connect { try await home.receive($0) }
+        toAP.connect { try await home.receive($0, from: .anybody) }
         return Pair(services: [primary.run, home.run]) { try await primary.submit(request: $0, key: $0, value: $1) }
     }
 
@@ -33,7 +33,7 @@ struct Pair: Sendable {
         let outbox: RegionService.Query = { sql in try await us.run { try await $0.run(sql) } }
         let primary = RegionService("us", regions: ["ap"], controller: link, outbox: outbox, logger: options.logger)
         let home = RegionService(try await controller(directory), sinks: ["ap": toAP], outbox: nil)
-        link.connect { await home.answer($0) }
+        link.connect { await home.respond(to: $0, from: .anybody).body }
         toAP.connect { body in
             try await ap.run { database in
                 try await AppliedTable.apply(

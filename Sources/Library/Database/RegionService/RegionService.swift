@@ -236,16 +236,15 @@ public final class RegionService: Sendable {
     }
 
     /// Handles the body of a `POST` from the `HTTPLink` of another region, which can be up to 32 MiB long.
+    ///
+    /// It can request a lease or append writes. A transport other than HTTP returns only the response's body.
     public func respond(to body: some Sequence<UInt8>, from caller: Caller) async -> ReplicatedDatabase.Response {
         if let refusal = caller.refusal { return .init(status: 401, body: Array(refusal.utf8)) }
         return .init(status: 200, body: await answer(body))
     }
 
     /// Handles a message from the ``ControllerLink`` of another region; errors are encoded in the response.
-    ///
-    /// A message requests a lease or appends writes, so your transport must have authenticated its sender. For HTTP,
-    /// ``respond(to:from:)`` does that.
-    public func answer(_ message: some Sequence<UInt8>) async -> [UInt8] {
+    package func answer(_ message: some Sequence<UInt8>) async -> [UInt8] {
         guard let home else {
             let text = "Region '\(region)' has no controller. Nothing was changed. Link to the region with the store."
             return ControlMessage(HoldfastError(code: .notFound, message: text)).encodedForLink

@@ -23,7 +23,7 @@ extension ReplicatedDatabase {
         // Until a store that has just started has read its log, it takes any other response to a probe for a heartbeat.
         if message.isEmpty, let failure = databaseFailure { return Response(status: 503, body: Array(failure.utf8)) }
         do {
-            return Response(status: 200, body: try await receive(message))
+            return Response(status: 200, body: try await receive(message, from: caller))
         } catch {
             return Response(status: 500, body: Array("\(error)".utf8))
         }

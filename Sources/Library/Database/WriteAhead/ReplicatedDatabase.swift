@@ -220,13 +220,15 @@ public final class ReplicatedDatabase: Sendable {
 
     /// Handles a message that the store has sent to this region's target: log entries, or a check of the database.
     ///
-    /// A message can be up to 32 MiB long. Once the entries are being applied, cancelling the task has no effect. Your
-    /// transport must have authenticated the sender. For HTTP, ``respond(to:from:)`` does that, and chooses the status.
+    /// A message can be up to 32 MiB long. Once the entries are being applied, cancelling the task has no effect. For
+    /// HTTP, use ``respond(to:from:)``, which also chooses the status.
     ///
     /// - Returns: The body of the response, whose status must be 200.
-    /// - Throws: The errors of the connection, and ``HoldfastError`` for a malformed message or a write that failed.
+    /// - Throws: The errors of the connection, and ``HoldfastError`` for a refused caller, a malformed message
+    ///   or a write that failed.
     ///   That write has had no effect. Respond with status 500 and the error's text, which operators see.
-    public func receive(_ message: some Sequence<UInt8>) async throws -> [UInt8] {
+    public func receive(_ message: some Sequence<UInt8>, from caller: Caller) async throws -> [UInt8] {
+        if let refusal = caller.refusal { throw HoldfastError(code: .notPermitted, message: refusal) }
         let message = Array(message)
         // `HTTPSink` probes a region with an empty body.
         guard !message.isEmpty else { return [] }
@@ -235,8 +237,8 @@ public final class ReplicatedDatabase: Sendable {
         return response.encoded
     }
 
-    /// Handles a message from the ``ControllerLink`` of another region; see ``RegionService/answer(_:)``.
-    public func answer(_ message: some Sequence<UInt8>) async -> [UInt8] { await service.answer(message) }
+    /// Handles a message from the ``ControllerLink`` of another region.
+    package func answer(_ message: some Sequence<UInt8>) async -> [UInt8] { await service.answer(message) }
 
     /// Runs until the task is cancelled or its service group shuts down: see ``RegionService/run()``.
     public func run() async throws { try await service.run() }
