@@ -1900,9 +1900,9 @@ MUTANTS = [
     ),
     (
         "input: a character of UTF-16 is split between pieces",
-        TOOL + "Shared/ObjectReader.swift",
-        "if !piece.isEmpty, end > 2,",
-        "if !ON, !piece.isEmpty, end > 2,",
+        TOOL + "Shared/UTF16Decoder.swift",
+        "if units.last.map(",
+        "if !ON, units.last.map(",
         "InputFileTests/widePieces",
     ),
     (

@@ -104,6 +104,15 @@ import Testing
         #expect(try store.run("append", "--region", "eu", try file("cut", bytes.dropLast())).status == 65)
     }
 
+    @Test("an invalid character late in UTF-16 is one malformed line") func lateInvalidCharacter() throws {
+        let line = Array((#"{"key":"k","value":"v"}"# + "\n").utf16)
+        let units = [0xFEFF] + Array(repeating: line, count: 6000).joined() + line.map { $0 == 0x76 ? 0xD800 : $0 }
+        let path = try file("wide", Data((units + line).flatMap { [UInt8($0 & 0xFF), UInt8($0 >> 8)] }))
+        let outcome = try store.run("append", "--region", "eu", "--skip-malformed", path)
+        #expect(outcome.errorOutput.contains("Line 6001 is skipped"), "\(outcome.errorOutput)")
+        #expect(try entries() == 6001)
+    }
+
     @Test("append reports an array that is truncated") func cutOff() throws {
         let input = "[" + ToolStore.lines(1...2).replacing("}\n", with: "},\n")
         let outcome = try store.run("append", "--region", "eu", input: input)

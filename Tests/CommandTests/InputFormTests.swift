@@ -63,6 +63,7 @@ func readInput(_ input: [UInt8], pieces: Int = .max) -> (writes: [OutstandingWri
             ("spread", spreads.joined(separator: "\n")),
             ("spread array", "[\n" + spreads.joined(separator: ",\n") + "\n]"),
             ("spread array of CR LF", ("[" + spreads.joined(separator: ", ") + "]").replacing("\n", with: "\r\n")),
+            ("a word on its own line", objects.map { $0.dropLast() + ",\"clock\":\nnull}" }.joined(separator: "\n")),
             ("written by hand", objects.map { spread($0, " ") }.joined(separator: "\n")),
             ("one behind the other", objects.joined()), ("a text sequence", objects.map { "\u{1E}\($0)\n" }.joined()),
         ]
@@ -126,6 +127,11 @@ func readInput(_ input: [UInt8], pieces: Int = .max) -> (writes: [OutstandingWri
             #expect(writes == Self.writes && faults.count == 1, "\(faults)")
             #expect(faults.first?.contains(/^Line [34]:/) == true, "\(faults)")
         }
+    }
+
+    @Test("a carriage return in a value does not begin another write") func returnInValue() {
+        let text = Self.objects[0] + "\n" + #"{"key":"k","value":"a\#r\#(Self.objects[1])\#r"}"# + "\n"
+        #expect(readInput(Array(text.utf8)).writes == [Self.writes[0]])
     }
 
     @Test("a write is parsed as Foundation parses it", arguments: 1...20 as ClosedRange<UInt64>)

@@ -12,7 +12,7 @@ package struct InputObject {
     package var isAlone = true
     /// Why the object is invalid, if that is known before it is parsed.
     package var fault: String?
-    /// Whether `text` is an invalid element of an array that may include the objects after it.
+    /// Whether `text` is invalid, and may include later objects of its array or its line.
     package var hidesOthers = false
     /// Whether `text` is a later fragment of an object that exceeded the length limit and is returned in fragments.
     package var isRest = false

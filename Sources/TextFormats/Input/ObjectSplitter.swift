@@ -1,8 +1,8 @@
 /// Splits a stream of UTF-8 into JSON objects, which may be JSON lines, span several lines, or form arrays.
 ///
 /// It only counts brackets, holds one object in memory, and returns it as soon as its line is complete. Invalid text
-/// ends with its line, or with the lines that are indented further, so that it neither takes later objects with it nor
-/// passes its own nested objects off as such.
+/// ends with its line, so that it takes no later objects with it. If it has spanned lines before its fault, it also
+/// includes those that are indented further, whose nested objects could pass for writes.
 package struct ObjectSplitter {
     /// The progress in the text that the next object will have.
     private struct Scan {
@@ -27,6 +27,8 @@ package struct ObjectSplitter {
     private var (index, line, lineStart): (Int, UInt64, Int) = (0, 1, 0)
     /// Whether a carriage return began the current line, so that a line feed at its start belongs to that.
     private var isAfterReturn = false
+    /// Whether a line has ended with a line feed, so that a carriage return in a string is only an invalid character.
+    private var hasLineFeeds = false
     private var scan: Scan?
     /// The line on which the current array starts; nil outside an array.
     private var arrayLine: UInt64?
@@ -78,7 +80,8 @@ package struct ObjectSplitter {
         let endsLine = index >= bytes.count || bytes[index] != UInt8(ascii: "{")
         object.isAlone = arrayLine == nil && lastLine < current.line && (!isClosed || endsLine && line == current.line)
         (object.isRest, object.hasRest) = (isRest, !isComplete)
-        object.hidesOthers = arrayLine != nil && !isClosed && text.dropFirst().contains(UInt8(ascii: "{"))
+        object.hidesOthers =
+            (arrayLine != nil || lastLine == current.line) && !isClosed && text.dropFirst().contains(UInt8(ascii: "{"))
         if isRest || !isComplete { object.fault = "the object is longer than \(lengthMax) bytes" }
         (lastLine, isRest) = (isClosed ? line : current.line, !isComplete)
         if isRest { scan = Scan(start: index, phase: .invalid, line: current.line, column: 0) }
@@ -129,9 +132,10 @@ package struct ObjectSplitter {
             if scan.isInIndent, byte > 0x20 {
                 scan.isInIndent = false
                 let endsArray = byte == UInt8(ascii: "]") && arrayLine != nil && scan.phase == .invalid
-                if place - lineStart <= scan.column, endsArray || !Self.canContinue(byte) { return true }
+                if place - lineStart <= scan.column, endsArray || !canContinue(at: place) { return true }
             }
             switch (scan.phase, byte) {
+            case (.string, 0x0D) where hasLineFeeds: break
             case (_, 0x0A),
                 (_, 0x0D) where !areCommands:
                 guard scan.phase != .closed else { return true }
@@ -163,13 +167,17 @@ package struct ObjectSplitter {
         return false
     }
 
-    /// Whether a line that starts with `byte` can be part of an object although it is not indented.
-    private static func canContinue(_ byte: UInt8) -> Bool { "\"}],:-0123456789".utf8.contains(byte) }
+    /// Whether the line whose text starts at `place` can be part of an object although it is not indented.
+    private func canContinue(at place: Int) -> Bool {
+        "\"}],:-0123456789".utf8.contains(bytes[place])
+            || "tfn".utf8.contains(bytes[place]) && bytes[..<place].last { $0 > 0x20 } == UInt8(ascii: ":")
+    }
 
     private func isLoneBrace(_ range: Range<Int>) -> Bool { bytes[range].dropFirst().allSatisfy { $0 <= 0x20 } }
 
     private mutating func beginLine(after end: Int) {
         if !(isAfterReturn && end == lineStart && bytes[end] == 0x0A) { line += 1 }
         (lineStart, isAfterReturn) = (end + 1, bytes[end] == 0x0D)
+        if !isAfterReturn { hasLineFeeds = true }
     }
 }

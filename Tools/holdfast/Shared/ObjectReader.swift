@@ -20,8 +20,7 @@ struct ObjectReader {
     private var splitter: ObjectSplitter
     /// Whether the file has been read to its end.
     private(set) var isAtEnd = false
-    /// For UTF-16, its byte order mark, and the bytes of a character that is not complete yet.
-    private var wide: [UInt8]?
+    private var wide: UTF16Decoder?
     /// The raw bytes read from an input that is not text; nil for a text input.
     private var undecoded: [UInt8]?
 
@@ -67,28 +66,20 @@ struct ObjectReader {
     mutating func readPiece() throws(Failure) {
         let isFirst = bytesRead == 0
         let piece = try read()
-        // No byte of UTF-8 is that high, so this is the byte order mark of UTF-16.
-        if isFirst, piece.first ?? 0 >= 0xFE { wide = [] }
-        guard let bytes = wide.map({ $0 + piece }) else {
-            // Archives and other binary files can contain lines of JSON, which --skip-malformed would otherwise find.
-            guard !isFirst || !piece.prefix(512).contains(0) else { throw notText(piece) }
-            return feed(piece)
+        if isFirst { wide = UTF16Decoder(ifMarked: piece) }
+        let text = wide?.utf8(piece) ?? piece
+        // Archives and other binary files can contain lines of JSON, which --skip-malformed would otherwise find.
+        guard !isFirst || !text.prefix(512).contains(0) else {
+            (undecoded, wide) = (piece, nil)
+            throw Failure(
+                .damaged,
+                code: "malformedLine",
+                "The input '\(name ?? "-")' is not plain text. Nothing was read from it. Unpack it, or convert it to "
+                    + "JSON in UTF-8."
+            )
         }
-        var end = piece.isEmpty ? bytes.count : bytes.count & ~1
-        let highSurrogates: ClosedRange<UInt8> = 0xD8...0xDB
-        if !piece.isEmpty, end > 2, highSurrogates.contains(bytes[end - (bytes[0] == 0xFF ? 1 : 2)]) { end -= 2 }
-        guard let text = String(saved: Array(bytes[..<end])) else { throw notText(bytes) }
-        wide = Array(bytes.prefix(min(2, end)) + bytes[end...])
-        if piece.isEmpty || !text.isEmpty { feed(Array(text.utf8)) }
-    }
-
-    private mutating func notText(_ bytes: [UInt8]) -> Failure {
-        (undecoded, wide) = (bytes, nil)
-        return Failure(
-            .damaged,
-            code: "malformedLine",
-            "The input '\(name ?? "-")' is not plain text. Unpack it, or convert it to JSON in UTF-8."
-        )
+        if !text.isEmpty { feed(text) }
+        if piece.isEmpty { feed([]) }
     }
 
     private mutating func read() throws(Failure) -> [UInt8] {
