@@ -8,6 +8,7 @@ import secrets
 import sys
 import threading
 import time
+import weakref
 from collections.abc import Callable, Iterator
 from typing import NamedTuple, Self
 
@@ -72,9 +73,8 @@ class Lease:
         may need this very thread to end those. With `wait`, it waits up to that many seconds for any of the three.
 
         While the block runs, an append through the lease's client expects that epoch unless it names its own, so a
-        block that has stalled through a failover gets `StaleEpoch`. This covers the thread or task that has entered the
-        block, and those that inherit its `contextvars`, as with `asyncio.create_task` and `asyncio.to_thread`. Pass the
-        epoch yourself in any other thread or process, and to any other client.
+        block that has stalled through a failover gets `StaleEpoch`. This covers all threads of this process, so appends
+        that must not be fenced need a client of their own. Pass the epoch yourself to another client or process.
         """
         if (keepers := self._keeper) is None:
             message = f"Region '{self.region}' wrote nothing: its lease is not running. Use 'with', or call start()."
@@ -124,7 +124,7 @@ class _Keeper:
         self._stopped, self._fork_barrier = threading.Event(), ForkBarrier()
         # The blocks of `Lease.write` that are running. They are added under the lock.
         self.writes: set[object] = set()
-        transport.running_writes.append(self.writes)
+        transport.running_writes.append(weakref.ref(self.writes, transport.running_writes.remove))
         # The lock guards the fields below it. It is taken directly, because `with` on a condition runs Python code, in
         # which an exception from a signal handler would leak the lock.
         self._lock = threading.RLock()

@@ -43,7 +43,7 @@ def epoch_of_write(transport: Transport) -> int | None:
     for write in _entered.get():
         if write.transport is transport and write.is_running:
             return write.epoch
-    # Copying a set is atomic, whereas another thread could change it during an iteration.
-    blocks = [write for running in transport.running_writes for write in running.copy()]
+    # Copying is atomic, whereas another thread could change a collection during an iteration.
+    blocks = [write for running in transport.running_writes.copy() for write in (running() or set()).copy()]
     epochs = (write.epoch for write in blocks if isinstance(write, LeasedWrite) and write.is_running)
     return min(filter(None, epochs), default=None)
