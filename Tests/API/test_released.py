@@ -27,6 +27,7 @@ VARYING = re.compile(
 )
 # Recorded texts that were changed on purpose, and what replaces each one.
 CHANGED: list[tuple[str, str]] = [
+    ("Create one with POST /configure.", "Create one with POST /configure, or restore the store if it was lost."),
     # The hidden aliases of --limit are gone.
     ("drain s --region eu --max 1", "drain s --region eu --limit 1"),
     ("region follow s --count 1", "region follow s --limit 1"),

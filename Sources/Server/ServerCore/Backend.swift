@@ -78,6 +78,6 @@ extension Backend {
 extension HoldfastError {
     package static let awaitsConfigure = HoldfastError(
         code: .notConfigured,
-        message: "There is no deployment yet. Create one with POST /configure."
+        message: "There is no deployment yet. Create one with POST /configure, or restore the store if it was lost."
     )
 }

@@ -63,7 +63,8 @@ extension ClusterStatus {
             problems.append(
                 Problem(
                     .noDeployment,
-                    text: "There is no deployment yet.",
+                    text:
+                        "There is no deployment yet. If there was one, restore its store instead of creating another.",
                     next: #"curl -d '{"local":"us","regions":["us","eu"]}' \#(shellQuoted(address + "/configure"))"#
                 )
             )
