@@ -30,7 +30,7 @@ import Testing
         _ = try await controllers[1].machine()
         let regions = try zip(Replicas.regions, [0, 1, 1]).map { name, number in
             try WALRegion(name, at: replicas.directory.appending(name.rawValue)) {
-                await controllers[number].answer($0)
+                await controllers[number].answer($0, from: .anybody)
             }
         }
         let sinks = Dictionary(uniqueKeysWithValues: regions.map { ($0.name, $0 as any ReplayTarget) })

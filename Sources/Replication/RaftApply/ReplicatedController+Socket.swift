@@ -1,4 +1,4 @@
-package import HoldfastCore
+public import HoldfastCore
 private import Logging
 public import RegionFailover
 internal import ReplayStore
@@ -37,8 +37,11 @@ extension ReplicatedController {
 
     /// Handles a request from the `ControllerLink` of a `RegionService`, and returns the encoded response or error.
     ///
-    /// Your route must have authenticated the sender, for example with a `Caller`.
-    public func answer(_ message: some Sequence<UInt8>) async -> [UInt8] {
-        await ReplicatedQueues(self).respond(toLinkMessage: Array(message))
+    /// A request can acquire a lease or append writes. A refused caller gets the error `notPermitted`.
+    public func answer(_ message: some Sequence<UInt8>, from caller: Caller) async -> [UInt8] {
+        if let refusal = caller.refusal {
+            return ControlMessage(HoldfastError(code: .notPermitted, message: refusal)).encodedForLink
+        }
+        return await ReplicatedQueues(self).respond(toLinkMessage: Array(message))
     }
 }

@@ -20,7 +20,7 @@ struct Pair: Sendable {
             backend: backend(ap)
         )
         link.connect { await home.respond(to: $0, from: .anybody).body }
-        toUS.connect { try await primary.receive($0) }
+        toUS.connect { try await primary.receive($0, from: .anybody) }
         toAP.connect { try await home.receive($0, from: .anybody) }
         return Pair(services: [primary.run, home.run]) { try await primary.submit(request: $0, key: $0, value: $1) }
     }

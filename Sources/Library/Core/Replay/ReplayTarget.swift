@@ -14,7 +14,7 @@ public protocol ReplayTarget: Sendable {
     /// The service probes less often while a batch waits for the region's rate limit.
     func probe() async throws
 
-    /// Delivers a write-ahead log message to ``ReplicatedDatabase/receive(_:)`` in the region, and returns the result.
+    /// Delivers a write-ahead log message to the region's `ReplicatedDatabase`, and returns the result.
     ///
     /// A deployment with write-ahead replication calls this instead of ``send(_:)``. It throws as a ``ReplaySink``
     /// does.
