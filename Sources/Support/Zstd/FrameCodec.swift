@@ -1,4 +1,5 @@
 private import CHoldfastZstd
+private import Glibc
 private import HoldfastPlatform
 
 /// An error for bytes that are not a zstd frame, or not the expected one.
@@ -17,6 +18,13 @@ package struct ZstdError: Error, Sendable, Hashable, CustomStringConvertible {
 
     /// The compression dictionaries that were added, keyed by the number with which blocks refer to them.
     private let dictionaries = Lock<[UInt32: TrainedDictionary]>([:])
+
+    /// The frames that were decompressed last, oldest first.
+    ///
+    /// A batch usually ends inside a block, which its acknowledgement and the next read need again. An entry is found
+    /// by its bytes, so it cannot be stale.
+    private let recent = Lock<[(frame: [UInt8], dictionary: UInt32?, content: [UInt8])]>([])
+    private static let (recentFramesMax, recentContentBytesMax) = (4, 64 << 10)
 
     private struct Idle {
         var compressors: [UInt] = []
@@ -113,6 +121,7 @@ package struct ZstdError: Error, Sendable, Hashable, CustomStringConvertible {
         guard declared == UInt64(count) else {
             throw ZstdError(description: "the frame does not have the size of \(count) bytes in its block")
         }
+        if let content = recentContent(of: frame, dictionary: dictionary) { return content }
         let taken = idle.withLock { $0.decompressors.popLast() }
         guard let context = unsafe taken.flatMap({ unsafe OpaquePointer(bitPattern: $0) }) ?? ZSTD_createDCtx() else {
             throw ZstdError(description: "no memory for a decompression context")
@@ -142,7 +151,25 @@ package struct ZstdError: Error, Sendable, Hashable, CustomStringConvertible {
         guard content.count == count else {
             throw ZstdError(description: "the frame has \(content.count) bytes, but its block \(count)")
         }
+        guard count <= Self.recentContentBytesMax else { return content }
+        let bytes = unsafe frame.withUnsafeBufferPointer { unsafe Array($0) }
+        recent.withLock { recent in
+            if recent.count == Self.recentFramesMax { recent.removeFirst() }
+            recent.append((bytes, dictionary, content))
+        }
         return content
+    }
+
+    private func recentContent(of frame: Span<UInt8>, dictionary: UInt32?) -> [UInt8]? {
+        unsafe frame.withUnsafeBytes { bytes in
+            guard let start = bytes.baseAddress else { return nil }
+            return recent.withLock { recent in
+                recent.last { entry in
+                    guard entry.frame.count == bytes.count, entry.dictionary == dictionary else { return false }
+                    return unsafe memcmp(entry.frame, start, bytes.count) == 0
+                }?.content
+            }
+        }
     }
 
     /// The version of the loaded library, such as `1.5.4`.
