@@ -163,7 +163,7 @@ struct Runner {
             return try await contestant.acknowledge(batch: batch)
         case .apply(let batch): return try await contestant.apply(records, batch: batch, at: seat.path + "/replicas")
         case .snapshot(let batch):
-            return try await own(contestant).snapshot(records, batch: batch, at: seat.path + "/replicas")
+            return try await own(contestant).snapshot(records, batch: batch, at: seat.path + "-replicas")
         case .service:
             try await fill(records, records.count, &seat)
             return try await own(contestant).deliver()
