@@ -126,13 +126,22 @@ class Cluster:
         for replica in self.running:
             wait_until(f"{replica.name} responds", replica.responds)
 
-    def etcdctl(self, *words: str) -> str:
+    def etcdctl(self, *words: str, stderr: int | None = None) -> str:
         command = ["etcdctl", "--endpoints", self.etcd, "--command-timeout=60s", "--dial-timeout=60s", *words]
-        return subprocess.check_output(command, text=True, env=os.environ | {"ETCDCTL_API": "3"}).strip()
+        environment = os.environ | {"ETCDCTL_API": "3"}
+        return subprocess.check_output(command, text=True, stderr=stderr, env=environment).strip()
 
     def read_etcd(self, key: str) -> str:
         """The value of one of the log's keys, which is empty if the key does not exist."""
         return self.etcdctl("get", f"holdfast/{key}", "--print-value-only")
+
+    def is_compacted(self, revision: int) -> bool:
+        """Whether etcd has discarded a revision, which a watch could otherwise still read after a trim."""
+        try:
+            self.etcdctl("get", "holdfast/trimmed", f"--rev={revision}", stderr=subprocess.PIPE)
+        except subprocess.CalledProcessError as error:
+            return "compacted" in f"{error.stderr}"
+        return False
 
     def plant_report(self, version: int) -> None:
         self.etcdctl("put", f"holdfast/member/{ANCIENT}", json.dumps(ancient_report(version)))

@@ -168,7 +168,7 @@ class Upgrade:
         if self.scenario == "snapshot":
             raised = cluster.must("POST", "/check-digest", on=first)["index"]
             cluster.must("POST", "/snapshot", statuses=(204,), on=first)
-            wait_until("the raise is trimmed", lambda: int(cluster.read_etcd("trimmed") or "0", 16) >= raised)
+            wait_until("the raise is trimmed", lambda: cluster.is_compacted(raised))
         self.check_old_replica_stops(absent)
         cluster.replace(absent, self.programs.new)
         self.wait_for_version(NEW_VERSION, cluster.replicas)
@@ -182,7 +182,9 @@ class Upgrade:
         replica.is_running = False
         wait_until(f"{replica.name} stops with the old program", lambda: replica.process.poll() is not None)
         output, status = replica.log[earlier_output:], replica.process.returncode
-        check(status == 78 and "unknownCommand" in output, f"{replica.name} has ended with {status}: {output}")
+        # A snapshot has the new release's features, which the old one refuses before it reads any command.
+        cause = "formatTooNew" if self.scenario == "snapshot" else "unknownCommand"
+        check(status == 78 and cause in output, f"{replica.name} has ended with {status}: {output}")
         has_fetched = "Fetching a snapshot" in output
         check(has_fetched == (self.scenario == "snapshot"), f"{replica.name} has caught up the other way: {output}")
         check_store(self.programs.tool, replica.socket_directory)
