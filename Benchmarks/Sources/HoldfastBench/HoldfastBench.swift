@@ -81,7 +81,7 @@ struct HoldfastBench {
     /// Whether a signal has asked the program to end.
     private static let isEnding = Mutex(false)
 
-    /// On the main actor, each turn of Holdfast would include two changes of threads, which the peers' turns leave out.
+    /// Runs off the main actor, where Holdfast's times would include two context switches that the peers' do not.
     @concurrent private static func measure(_ options: Options, _ works: [Work]) async throws {
         let directory: String
         let lines: Lines?

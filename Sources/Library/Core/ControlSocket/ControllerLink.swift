@@ -7,7 +7,7 @@ internal import ReplayStore
 ///
 /// `HTTPLink`, in the product `HoldfastHTTP`, implements it over HTTP.
 public protocol ControllerLink: Sendable {
-    /// Delivers a message to `RegionService.respond(to:from:)` in the region that hosts the store, and returns the response.
+    /// Delivers a message to `RegionService.respond(to:from:)` in the store's region, and returns the response.
     ///
     /// The response must be the one to this same message. The call must throw if no response arrives within a few
     /// seconds, and promptly when its task is cancelled. The caller then retries, which is safe.

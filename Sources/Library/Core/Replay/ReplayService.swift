@@ -9,8 +9,8 @@ public import ServiceLifecycle
 /// Sends a batch to its region, and returns once the region has stored every entry durably.
 ///
 /// Any error counts as an attempt towards ``ReplaySettings/attemptsMax``, except ``RegionUnavailable`` and
-/// ``ReplayMisdirected``, for which the entries are not at fault. The sink must not block its thread, which the
-/// timeout needs too, and must end soon after its task is cancelled.
+/// ``ReplayMisdirected``, for which the entries are not at fault. The sink must end soon after its task is cancelled.
+/// It must not block its thread, because the timeout runs on the same thread pool.
 /// To keep the order of the entries, the next send to the region begins only after this one has ended. A sink that
 /// ignores its cancellation is reported in ``ReplayStatus/lastError``, in the health report and in the log.
 ///
