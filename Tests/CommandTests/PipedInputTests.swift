@@ -50,6 +50,16 @@ import Testing
         #expect(try queued("ap") == [1, 2, 3])
     }
 
+    @Test("a replay that appends to its own queue keeps the writes") func loop() async throws {
+        try store.run("append", "--region", "eu", input: ToolStore.lines(1...3))
+        try store.run("region replay", "eu", "--attempts-max", "1")
+        let outcome = try await shell(
+            "holdfast replay $S --region eu --once --verbose --exec 'holdfast append $S --region ap --region eu'"
+        )
+        #expect(outcome.status == 1 && outcome.errorOutput.contains("own queue of 'eu'"), "\(outcome.errorOutput)")
+        #expect(try queued("eu") == [1, 2, 3] && queued("ap").isEmpty && saved().isEmpty)
+    }
+
     @Test(
         "each drained write is queued or saved, whatever makes the append behind a filter fail",
         arguments: Rounds.allInCI([

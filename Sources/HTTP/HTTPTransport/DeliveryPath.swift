@@ -4,6 +4,8 @@ private import HoldfastTextFormats
 /// The value of the header `Holdfast-Via`: the queue that sends a request, and those that have forwarded it.
 package struct DeliveryPath: Sendable, Hashable, CustomStringConvertible {
     package static let header = "Holdfast-Via"
+    /// The environment variable that has the same value for the command of `holdfast replay --exec`.
+    package static let variable = "HOLDFAST_VIA"
     /// The error code with which a node refuses a request whose path leads in a circle.
     package static let loopCode = "deliveryLoop"
 

@@ -21,6 +21,8 @@ final class AppendRun {
     private let unqueued = UnqueuedInput()
     private let store: AppendStore
     private let commits: AppendCommits
+    /// The queue from which `holdfast replay --exec` delivers the input; nil for any other input.
+    private let sender: DeliveryPath?
     /// The check of old writes; nil with `--force`.
     private let order: AppendOrder?
     private let interruption: Interruption
@@ -47,10 +49,10 @@ final class AppendRun {
             ifEpoch: command.epoch.ifEpoch,
             printsAcks: command.printAcks
         )
-        // A batch of 'holdfast replay --exec' is a delivery, which has the order of its queue.
-        let isDelivery = ProcessInfo.processInfo.environment["HOLDFAST_THROUGH"] != nil && !command.asNew
+        sender = command.asNew ? nil : System.variable(DeliveryPath.variable).map(DeliveryPath.init)
+        // A delivery has the order of its queue.
         order =
-            command.force || isDelivery
+            command.force || sender != nil
             ? nil : AppendOrder(command.regions, asNew: command.asNew, incarnation: command.incarnation)
         commits = AppendCommits(appender: appender, store: store, running: running, order: order) { [unqueued] in
             unqueued.add($0)
@@ -58,6 +60,8 @@ final class AppendRun {
     }
 
     func run() async throws -> Outcome {
+        // The sender keeps a refused batch, so this input need not be saved.
+        if let sender { try checkIsNoLoop(from: sender) }
         let malformed: UInt64
         do {
             // If the input is a pipe, check the regions through a read-only view. The producer may be a `drain` of the
@@ -81,6 +85,18 @@ final class AppendRun {
         await store.close()
         try checkDuplicates()
         return (read, malformed, commits.totals, order)
+    }
+
+    /// Refuses a delivery to the queue that sends it, which would ignore the writes as duplicates and then delete them.
+    private func checkIsNoLoop(from sender: DeliveryPath) throws {
+        let store = try command.argument.openReader().superblock().store
+        guard let region = command.regions.first(where: { sender.appending($0, of: store).hasLoop }) else { return }
+        throw Failure(
+            .other,
+            code: DeliveryPath.loopCode,
+            "The writes come from this store's own queue of '\(region)', and stay queued there. Nothing was appended. "
+                + "Let --exec append them to another store or region."
+        )
     }
 
     // MARK: Reading

@@ -43,7 +43,8 @@ struct Replay: AsyncParsableCommand {
             exits with 0, the send has failed. Input that the command has buffered counts as read. The command always \
             receives the whole batch, even if 'holdfast' exits first. It inherits the standard output of 'holdfast', \
             and its environment contains HOLDFAST_REGION, HOLDFAST_FIRST and HOLDFAST_THROUGH (the first and last \
-            position of the batch), HOLDFAST_ATTEMPT and HOLDFAST_EPOCH.
+            position of the batch), HOLDFAST_ATTEMPT, HOLDFAST_EPOCH and HOLDFAST_VIA. The last names the queue, so \
+            that 'holdfast append' refuses to put the batch back into it.
 
             A send that exceeds 'region replay --timeout' is cancelled and retried; an --exec command is killed \
             together with its children. A batch is also sent again if its response was lost, so the receiver must \
@@ -76,6 +77,7 @@ struct Replay: AsyncParsableCommand {
             With curl, for features that --post does not have, such as a Unix socket:
               holdfast replay ./store --region eu --once --exec '
                 set -- -so /dev/null -w "%{http_code}" --data-binary @-;
+                set -- "$@" -H "Holdfast-Via: $HOLDFAST_VIA";
                 case $(curl "$@" https://eu.example/writes || echo 000) in 2??) ;;
                 400|409|413|422|500) exit 1 ;; *) exit 75 ;; esac'
             """

@@ -203,10 +203,12 @@ final class ReplayReceiver: Sendable {
         isCommanding.withLock { if !$0 { while waitpid(-1, nil, WNOHANG) > 0 {} } }
     }
 
+    private var path: DeliveryPath { DeliveryPath().appending(region, of: turns.storeID) }
+
     /// The sink is kept, because it remembers whether the servers behind a proxy have failed.
     private func sink() throws -> HTTPSink? {
         if let sink = state.withLock(\.sink) { return sink }
-        let sink = try transport.sink(DeliveryPath().appending(region, of: turns.storeID)) { [turns] in turns.epoch }
+        let sink = try transport.sink(path) { [turns] in turns.epoch }
         state.withLock { $0.sink = sink }
         return sink
     }
@@ -220,7 +222,7 @@ final class ReplayReceiver: Sendable {
         let own = [
             "HOLDFAST_REGION": region.rawValue, "HOLDFAST_FIRST": "\(batch.first)",
             "HOLDFAST_THROUGH": "\(batch.through)", "HOLDFAST_ATTEMPT": "\(batch.attempt)",
-            "HOLDFAST_EPOCH": "\(turns.epoch)",
+            "HOLDFAST_EPOCH": "\(turns.epoch)", DeliveryPath.variable: path.description,
         ]
         let command = ShellCommand(command, environment: environment.merging(own) { $1 }, input: input)
         let left: ShellCommand.Outcome
