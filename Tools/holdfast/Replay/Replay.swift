@@ -43,8 +43,11 @@ struct Replay: AsyncParsableCommand {
             exits with 0, the send has failed. Input that the command has buffered counts as read. The command always \
             receives the whole batch, even if 'holdfast' exits first. It inherits the standard output of 'holdfast', \
             and its environment contains HOLDFAST_REGION, HOLDFAST_FIRST and HOLDFAST_THROUGH (the first and last \
-            position of the batch), HOLDFAST_ATTEMPT, HOLDFAST_EPOCH and HOLDFAST_VIA. The last names the queue, so \
-            that 'holdfast append' refuses to put the batch back into it.
+            position of the batch), HOLDFAST_ATTEMPT, HOLDFAST_EPOCH and HOLDFAST_VIA (the sending queue).
+
+            'holdfast append' recognises a delivery by HOLDFAST_VIA, so pass that variable on through ssh or sudo. It \
+            then refuses to put the batch back into the sending queue. Any earlier queue of the writes would skip them \
+            as duplicates, so return them there with 'append --as-new'.
 
             A send that exceeds 'region replay --timeout' is cancelled and retried; an --exec command is killed \
             together with its children. A batch is also sent again if its response was lost, so the receiver must \
@@ -73,6 +76,8 @@ struct Replay: AsyncParsableCommand {
               holdfast replay ./store --region eu --once --give-up-after 10min \\
                 --post https://eu.example/writes --headers ./token
               holdfast replay ./store --region eu --once --exec 'ssh eu apply-writes'
+              holdfast replay ./store --region eu --once --exec \\
+                'ssh eu HOLDFAST_VIA=$HOLDFAST_VIA holdfast append store --region eu'
 
             With curl, for features that --post does not have, such as a Unix socket:
               holdfast replay ./store --region eu --once --exec '
