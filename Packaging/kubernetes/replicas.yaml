@@ -87,7 +87,7 @@ spec:
       containers:
         - name: node
           # Replace this with the name under which you have pushed the image.
-          image: localhost/holdfast:1.5.0
+          image: localhost/holdfast:2.0.0
           imagePullPolicy: IfNotPresent
           args:
             - run

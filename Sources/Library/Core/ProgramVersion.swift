@@ -1,2 +1,2 @@
 /// The version of the programs, the C library and the package.
-package let programVersion = "1.5.0"
+package let programVersion = "2.0.0"

@@ -12,7 +12,7 @@ from ._receiver import Receiver
 from ._sources import DjangoDatabase
 from ._writes import Entry, Identity, Write, delete, put
 
-__version__ = "1.5.0"
+__version__ = "2.0.0"
 
 __all__ = [
     "Batch",
