@@ -26,6 +26,8 @@ DEPLOYMENT = {"local": "us", "regions": ["us", "eu", "ap"], "suspectAfterMs": 3_
 SEED = int(os.environ.get("HOLDFAST_SEED", "0"))
 # Whether to run all cases instead of the sample that the seed selects.
 THOROUGH = os.environ.get("HOLDFAST_THOROUGH") == "1"
+# The same for a module that then runs several clusters at once, which would starve the modules beside it.
+THOROUGH_ALONE = THOROUGH and "HOLDFAST_API_MODULE" in os.environ
 # A command behind these words gets namespaces of its own, and all its processes and mounts disappear when it ends.
 UNSHARE = ["unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]
 Case = TypeVar("Case")
@@ -33,9 +35,9 @@ _port_numbers = itertools.count(os.getpid() * 101)
 _reservations: list[socket.socket] = []
 
 
-def selected(cases: list[Case]) -> list[Case]:
+def selected(cases: list[Case], is_thorough: bool = THOROUGH) -> list[Case]:
     """The one case that the seed selects, or all of them in a thorough run."""
-    return cases if THOROUGH else [cases[SEED % len(cases)]]
+    return cases if is_thorough else [cases[SEED % len(cases)]]
 
 
 def free_port() -> int:

@@ -1,10 +1,10 @@
-"""A sample of the table of faults, which the seed selects. With HOLDFAST_THOROUGH, all of its rows."""
+"""A sample of the table of faults, which the seed selects. The long run has all of its rows."""
 
 import concurrent.futures
 import random
 
 from fault_table import ROWS, play
-from harness import SEED, THOROUGH, ProgramTest
+from harness import SEED, THOROUGH_ALONE, ProgramTest
 
 # Other tests and builds share the processors here. fault_table.py itself holds the rows to the promised 30 s.
 DEADLINE_SECONDS = 60
@@ -19,7 +19,7 @@ def sample() -> list[str]:
 class FaultTest(ProgramTest):
     def test_one_fault_costs_no_availability_and_is_named(self) -> None:
         self.require_namespaces()
-        rows = ROWS if THOROUGH else sample()
+        rows = ROWS if THOROUGH_ALONE else sample()
         with concurrent.futures.ThreadPoolExecutor(3) as pool:
             for row, result in zip(rows, pool.map(lambda row: play(row, DEADLINE_SECONDS), rows), strict=True):
                 with self.subTest(row=row):

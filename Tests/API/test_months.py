@@ -10,14 +10,14 @@ from typing import Any
 from unittest import mock
 
 from endurance import usage
-from harness import THOROUGH, Node, ProgramTest, ask, selected, start_etcd, until
+from harness import THOROUGH_ALONE, Node, ProgramTest, ask, selected, start_etcd, until
 from test_replica_disks import append, used_bytes
 
 # A maintenance round takes 20 ms instead of a second, and the log's limits are a thousandth of the defaults.
 OPTIONS = ["--maintenance=20", "--snapshot-every=64KiB", "--retain-bytes=256KiB", "--retain-entries=4"]
 # A sample is taken once etcd has this many more revisions, and a second has passed, which is 50 rounds.
 REVISIONS_PER_SAMPLE = 15
-SAMPLES = 120 if THOROUGH else 12
+SAMPLES = 120 if THOROUGH_ALONE else 12
 # etcd keeps at most 120 rounds of history, and a log of little more than --snapshot-every.
 LEVEL_MAX = {"etcd's bytes in use": 1_200_000, "samples in etcd's history": 6, "bytes of the log": 180_000}
 # By how much the other measures may be higher in the last third of the run than in the middle one.
@@ -103,7 +103,7 @@ def restarted(cluster: Cluster, number: int) -> None:
 
 class MonthsTest(ProgramTest):
     def test_an_idle_a_slowly_written_or_a_restarted_cluster_reaches_a_level(self) -> None:
-        steps = selected([idle, written, restarted])
+        steps = selected([idle, written, restarted], THOROUGH_ALONE)
         with mock.patch.dict(os.environ, ETCD_UNSAFE_NO_FSYNC="true"):
             clusters = [Cluster(self, step.__name__) for step in steps]
         with concurrent.futures.ThreadPoolExecutor(len(steps)) as pool:
