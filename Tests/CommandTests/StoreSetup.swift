@@ -74,7 +74,9 @@ struct StoreSetup: Sendable, CustomTestStringConvertible {
         ]
         + Rounds.sample(Fixture.all.filter { $0.name.hasPrefix("release-") }, step: 3).map { fixture in
             var state = StoreSetup("written by \(fixture.name)") { try fixture.copy(to: $0) }
-            state.equalFixture = "release-bbec1125-closed"
+            // From 2.0.0 on, a promotion also stores the successor's backlog, which changes the store's digest.
+            let storesBacklog = fixture.name.contains("b0325a10")
+            state.equalFixture = storesBacklog ? "release-b0325a10-closed" : "release-bbec1125-closed"
             return state
         }
 
