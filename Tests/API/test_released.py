@@ -23,84 +23,10 @@ GOLDEN = pathlib.Path(__file__).with_name("released")
 VARYING = re.compile(
     r"(?i).*(AtMs|nowMs|beforeMs|oldestMs|silen(t|ce)Ms|agoMs|SeenMs|createdMs|UpMs|timeMs|index|digest|uuid|bytes.*"
     r"|seconds|storeId|lastTransaction|checksum|sha256|lag|movedMs|TickMs|chain|redelivered|openedBy|madeMs|elapsedMs"
-    r"|pendingMs|slowOperations|slowMs|calmMs|failingMs|isObserved|applied|durable)"
+    r"|pendingMs|closedMs|slowOperations|slowMs|calmMs|failingMs|isObserved|applied|durable)"
 )
 # Recorded texts that were changed on purpose, and what replaces each one.
-CHANGED: list[tuple[str, str]] = [
-    ("Create one with POST /configure.", "Create one with POST /configure, or restore the store if it was lost."),
-    # The hidden aliases of --limit are gone.
-    ("drain s --region eu --max 1", "drain s --region eu --limit 1"),
-    ("region follow s --count 1", "region follow s --limit 1"),
-    (
-        (
-            "The upgrade is not complete: of 3 members, there are reports only from r1. Nothing changed. Start the "
-            "others with the new version, and repeat this."
-        ),
-        (
-            "The version cannot be raised: only 1 of 3 members are running. Nothing was changed. Start the others, or "
-            "repeat this without the number of members."
-        ),
-    ),
-    # The epoch has had a lease, so a switchover checks the epoch before it proposes anything.
-    (
-        '"current":1,"path":"DIRECTORY/r1/replica"}}]}\n{"request":"POST /fail?region=eu"',
-        '"current":1}}]}\n{"request":"POST /fail?region=eu"',
-    ),
-    # A region that joins a deployment with data is marked.
-    (
-        '},{"event":"configured","atMs":"<int>","added":["sa"]',
-        '},{"event":"resyncNeeded","region":"sa"},{"event":"configured","atMs":"<int>","added":["sa"]',
-    ),
-    (
-        '},{"event":"configured","atMs":"<int>","added":["ap"]',
-        '},{"event":"resyncNeeded","region":"ap"},{"event":"configured","atMs":"<int>","added":["ap"]',
-    ),
-    # There is a new setting, and a new request.
-    ("backoffBaseMs, backoffMaxMs.", "backoffBaseMs, backoffMaxMs, receipts."),
-    ("'lead', 'append', 'wal-start'", "'lead', 'append', 'sync', 'wal-start'"),
-    # Dead letters hold back their keys by default. Under the policy 'park', a retry needs --force.
-    ("in their order, as 'parkKey' does, park", "in their order, park"),
-    ("dlq retry s --region eu --position 3", "dlq retry s --region eu --position 3 --force"),
-    (
-        (
-            ',"orderWarning":"2 later writes have already left the queue. If any had the same key as a retried dead '
-            "letter, the older value will overwrite it in 'eu', unless the receiver compares times or clocks.\""
-        ),
-        "",
-    ),
-    # The write of a region that is not the primary is set aside.
-    (
-        '[{"region":"us","accepted":1,"first":1,"duplicates":[],"dropped":0},{"region":"ap","accepted":1,"first":7',
-        '[{"region":"us","accepted":0,"first":1,"duplicates":[],"dropped":0},{"region":"ap","accepted":0,"first":7',
-    ),
-    # While entries from before the mark are queued, clearing it needs force.
-    (
-        r'clear-resync {\"region\":\"eu\"}","answer":["ok ",{"events":[{"event":"resyncCleared"',
-        r'clear-resync {\"region\":\"eu\",\"force\":true}","answer":["ok ",{"events":[{"event":"resyncCleared"',
-    ),
-    # Without --epoch, a restore derives an epoch from the time, marks all regions, and waits for its primary.
-    (
-        '"epoch":3,"needsResync":["ap","eu"],"awaitsPrimary":false',
-        '"epoch":"<time>","needsResync":["ap","eu","us"],"awaitsPrimary":true',
-    ),
-    (
-        (
-            '"Without --epoch, the new store keeps epoch 3 and its primary. That is safe only if the primary has not '
-            'changed since.","Nothing stops the original store from accepting writes and granting leases. Shut that '
-            'deployment down for good before you start this one."'
-        ),
-        (
-            '"Nothing stops the original store from accepting writes and granting leases. Shut that deployment down '
-            'for good before you start this one.","The store was restored or has lost data, so its primary may be '
-            "outdated, and no region gets a lease. Find the region with the newest data, and run clear-resync for it "
-            'first: that makes it the primary. Run: holdfast region clear-resync r --region REGION"'
-        ),
-    ),
-    (
-        "was restored from before a change of primary, so no region",
-        "was restored or has lost data, so its primary may be outdated, and no region",
-    ),
-]
+CHANGED: list[tuple[str, str]] = []
 
 ROUTES = """
 GET /state | GET /configuration | GET /plan | GET /ready | GET /lead | POST /append?region=eu @1
