@@ -2347,8 +2347,8 @@ def build(clone: pathlib.Path, etcd: bool) -> pathlib.Path:
 def first_failure(program: pathlib.Path, selection: Selection, number: int, seconds: float, etcd: bool) -> str | None:
     """Runs suites with the mutant `number`, or with none for 0, until a test fails; returns None if all tests pass."""
     environment = dict(os.environ, HOLDFAST_MUTANT=str(number), HOLDFAST_INTEGRATION=str(int(etcd)))
-    # A mutant must fail the cases that CI runs.
-    environment["CI"] = "true"
+    # A mutant must fail the cases that the workflow runs for each push.
+    environment["HOLDFAST_LARGE_SAMPLE"] = "1"
     environment.update(selection.variables)
     environment.setdefault("HOLDFAST_PYTHON", str(ROOT / ".build/python/bin/python3") if etcd else sys.executable)
     command = [

@@ -24,6 +24,9 @@ jobs:
       # The checkout belongs to the runner's user, and the container runs as root.
       - run: git config --global --add safe.directory '*'
       - run: .ci/run
+        env:
+          # These runners have four cores, and so have time for more cases.
+          HOLDFAST_LARGE_SAMPLE: "1"
 
   # Each of these packages needs a build of its own, for which .ci/run has no time.
   packages:

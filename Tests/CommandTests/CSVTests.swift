@@ -49,7 +49,7 @@ import Testing
 
     @Test(
         "every table has a header, and as many cells in each row",
-        arguments: Rounds.allInCI([
+        arguments: Rounds.quarter([
             "queues", "stats", "lost", "history", "dlq list", "info", "doctor", "region status", "region plan",
             "region limits",
         ])

@@ -39,7 +39,7 @@ import Testing
 
     @Test(
         "commands in messages about a damaged store can be typed as printed",
-        arguments: Rounds.allInCI(["regions", "controller", "superblock"])
+        arguments: Rounds.quarter(["regions", "controller", "superblock"])
     )
     func damaged(table: String) throws {
         let store = try ToolStore()

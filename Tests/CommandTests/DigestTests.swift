@@ -43,7 +43,7 @@ import Testing
 
     @Test(
         "every change of a store's contents changes its digest",
-        arguments: Rounds.allInCI([
+        arguments: Rounds.quarter([
             ["append", "--region", "eu"], ["ack", "--region", "eu", "--through", "3"], ["drain", "--region", "eu"],
             ["region", "pause", "eu"], ["region", "fail", "us"], ["region", "limits", "eu", "--entries", "50"],
         ])

@@ -44,7 +44,7 @@ import Testing
 
     @Test(
         "a signal leaves each entry either printed or queued, and drain reports how many it took",
-        arguments: Rounds.allInCI([(SIGINT, twoSteps), (SIGTERM, oneStep), (SIGHUP, oneStep)])
+        arguments: Rounds.quarter([(SIGINT, twoSteps), (SIGTERM, oneStep), (SIGHUP, oneStep)])
     )
     func oneSignal(signal: Int32, entries: Int) throws {
         let (store, seed) = (try store(entries), UInt64(signal))

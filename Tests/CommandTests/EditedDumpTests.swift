@@ -16,7 +16,7 @@ import Testing
 
     @Test(
         "load refuses a dump whose edited trailer gives up entries, and creates no store",
-        arguments: Rounds.allInCI(0..<trailers.count)
+        arguments: Rounds.quarter(0..<trailers.count)
     )
     func trailer(which: Int) throws {
         let (name, from, to) = Self.trailers[which]

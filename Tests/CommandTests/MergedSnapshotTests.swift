@@ -16,7 +16,7 @@ import Testing
         }
     }
 
-    @Test("every entry is read once, and no position is missing", arguments: Rounds.allInCI([false, true]))
+    @Test("every entry is read once, and no position is missing", arguments: Rounds.quarter([false, true]))
     func whole(isReverse: Bool) async throws {
         let directory = try TemporaryDirectory()
         let path = directory.appending("store")

@@ -10,7 +10,7 @@ import Testing
 @Suite("Missing blocks", .throttled) struct MissingTests {
     @Test(
         "every subcommand that lists entries reports a missing block, and prints the remaining entries",
-        arguments: Rounds.allInCI([[1], [1, 11], [51], [91], [1, 51, 91]] as [[UInt64]])
+        arguments: Rounds.quarter([[1], [1, 11], [51], [91], [1, 51, 91]] as [[UInt64]])
     )
     func told(blocks: [UInt64]) throws {
         let store = try ToolStore.ofBlocks()
@@ -69,7 +69,7 @@ import Testing
 
     @Test(
         "a recovered store records its gap as lost, and can be dumped, loaded and compared",
-        arguments: Rounds.allInCI(
+        arguments: Rounds.quarter(
             [
                 [1], [51], [91], [1, 31, 41, 91],
             ] as [[UInt64]]

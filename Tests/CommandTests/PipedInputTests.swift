@@ -62,7 +62,7 @@ import Testing
 
     @Test(
         "each drained write is queued or saved, whatever makes the append behind a filter fail",
-        arguments: Rounds.allInCI([
+        arguments: Rounds.quarter([
             "--region ap --batch 100", "--region mars", "--region ap --if-epoch 9", "--region ap --no-such-option",
             "--region ap --batch 1 --batch 2",
         ])

@@ -43,7 +43,7 @@ import Testing
 
     @Test(
         "a release's snapshot reads like a store with its data, also after an application's data",
-        arguments: Rounds.allInCI(Rounds.pairs(Fixture.replication, [false, true]))
+        arguments: Rounds.quarter(Rounds.pairs(Fixture.replication, [false, true]))
     )
     func reads(fixture: Fixture, isEmbedded: Bool) throws {
         let files = try Files(fixture)

@@ -26,7 +26,7 @@ import Testing
 
     @Test(
         "replay --post treats any 2xx status as a delivery, and describes its content in lines and headers",
-        arguments: Rounds.allInCI([200, 202, 204])
+        arguments: Rounds.quarter([200, 202, 204])
     )
     func delivered(status: Int) throws {
         let outcome = try post("/\(status)", headers: "Authorization: Bearer secret\nX-Trace: 7\n")
@@ -44,7 +44,7 @@ import Testing
 
     @Test(
         "replay --post follows no redirect, names the new address, and blames no write",
-        arguments: Rounds.allInCI([301, 302, 303, 307, 308])
+        arguments: Rounds.quarter([301, 302, 303, 307, 308])
     )
     func redirected(status: Int) throws {
         try receiver.store.run("region replay", "eu", "--attempts-max", "1", "--exhausted", "park")
@@ -87,7 +87,7 @@ import Testing
 
     @Test(
         "replay --post treats any other answer as a refusal",
-        arguments: Rounds.allInCI(["400", "422", "500"])
+        arguments: Rounds.quarter(["400", "422", "500"])
     )
     func refused(path: String) throws {
         try receiver.store.run(
@@ -111,7 +111,7 @@ import Testing
 
     @Test(
         "replay --post blames no write for the credentials or the path, and names the cause",
-        arguments: Rounds.allInCI([("401", "credentials"), ("digest", "credentials"), ("404", "check the path")])
+        arguments: Rounds.quarter([("401", "credentials"), ("digest", "credentials"), ("404", "check the path")])
     )
     func misconfigured(path: String, cause: String) throws {
         try receiver.store.run("region replay", "eu", "--attempts-max", "1", "--exhausted", "park")

@@ -27,7 +27,7 @@ import Testing
 
     @Test(
         "the Python reader finds the same entries and the same digest as the tool",
-        arguments: Rounds.allInCI(0..<6 as Range<UInt64>)
+        arguments: Rounds.quarter(0..<6 as Range<UInt64>)
     )
     func agrees(seed: UInt64) throws {
         var random = SplitMix64(seed: seed)

@@ -42,7 +42,7 @@ import Testing
 
     @Test(
         "every read subcommand works on a store in a read-only directory, and changes nothing in it",
-        arguments: Rounds.allInCI([true, false])
+        arguments: Rounds.quarter([true, false])
     )
     func readSubcommands(hasLock: Bool) throws {
         let store = try Self.filled()

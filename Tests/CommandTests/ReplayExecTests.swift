@@ -21,7 +21,7 @@ import Testing
         esac
         """
 
-    @Test("a command that fails at random gets every entry, in order", arguments: Rounds.allInCI(1...3))
+    @Test("a command that fails at random gets every entry, in order", arguments: Rounds.quarter(1...3))
     func random(seed: Int) throws {
         let receiver = try CommandReceiver(1...600)
         try receiver.store.run("region replay", "eu", "--batch-entries", "20")
@@ -42,7 +42,7 @@ import Testing
 
     @Test(
         "a replay that is killed at any moment loses no entry",
-        arguments: Rounds.allInCI(1...2 as ClosedRange<UInt64>)
+        arguments: Rounds.quarter(1...2 as ClosedRange<UInt64>)
     )
     func killed(seed: UInt64) throws {
         let receiver = try CommandReceiver(1...2000)
@@ -94,7 +94,7 @@ import Testing
 
     @Test(
         "the command's exit decides whether the region has refused or could not be reached",
-        arguments: Rounds.allInCI([
+        arguments: Rounds.quarter([
             ("exit 75", "unavailable"), ("kill -9 $$", "unavailable"), ("kill -TERM $$", "unavailable"),
             ("(exit 137)", "unavailable"), ("/nowhere/command", "unavailable"), ("exit 126", "unavailable"),
             ("exit 255", "unavailable"), ("exit 1", "refused"), ("exit 74", "refused"), ("(", "refused"),

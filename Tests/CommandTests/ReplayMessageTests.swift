@@ -105,7 +105,7 @@ import Testing
 
     @Test(
         "replay ends when its standard output is closed, and counts no entry as refused",
-        arguments: Rounds.allInCI(["yes | head -c 300000; kill -PIPE $$", "yes | head -c 300000 || exit 1; exit 1"])
+        arguments: Rounds.quarter(["yes | head -c 300000; kill -PIPE $$", "yes | head -c 300000 || exit 1; exit 1"])
     )
     func closedOutput(script: String) throws {
         let receiver = try CommandReceiver(1...20)

@@ -22,7 +22,7 @@ import Testing
 
     @Test(
         "while a region is away or a send hangs, other processes can append, and replay sends all when it is back",
-        arguments: Rounds.allInCI(["exit 75", "sleep 1000"])
+        arguments: Rounds.quarter(["exit 75", "sleep 1000"])
     )
     func away(trouble: String) throws {
         let receiver = try CommandReceiver(1...3)

@@ -72,7 +72,7 @@ import Testing
         #expect(outcome.status == 65 && outcome.errorOutput.contains("Line 3"), "\(outcome.errorOutput)")
     }
 
-    @Test("an invalid line changes nothing, not even the time", arguments: Rounds.allInCI(1...4 as ClosedRange<UInt64>))
+    @Test("an invalid line changes nothing, not even the time", arguments: Rounds.quarter(1...4 as ClosedRange<UInt64>))
     func badCommands(seed: UInt64) throws {
         var random = SplitMix64(seed: seed)
         var lines: [String] = []

@@ -13,7 +13,7 @@ import Testing
 
     @Test(
         "each help text fits into 80 columns, and shows no old spelling",
-        arguments: Rounds.allInCI(paths(of: HoldfastTool.self))
+        arguments: Rounds.quarter(paths(of: HoldfastTool.self))
     )
     func help(path: [String]) throws {
         let help = try Tool.run(path + ["--help"])
@@ -26,7 +26,7 @@ import Testing
 
     @Test(
         "the old spelling does the same as the new one",
-        arguments: Rounds.allInCI([
+        arguments: Rounds.quarter([
             ("region status S eu", "region status S --region eu"),
             ("region replay S eu", "region replay --region eu S"),
             ("region resume S eu", "region resume S --region eu"),

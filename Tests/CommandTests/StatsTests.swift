@@ -35,7 +35,7 @@ import Testing
 
     @Test(
         "a filter selects the same writes in every subcommand",
-        arguments: Rounds.allInCI([
+        arguments: Rounds.quarter([
             ("--key user:7", 2), ("--key-prefix user:", 3), ("--origin ap", 1), ("--kind put --from 2", 2),
             ("--position 1 --position 4", 2), ("--since 1d --to 3", 3),
         ])

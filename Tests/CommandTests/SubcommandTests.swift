@@ -88,7 +88,7 @@ import Testing
 
     @Test(
         "append names a malformed line, and queues nothing of its batch",
-        arguments: Rounds.allInCI([
+        arguments: Rounds.quarter([
             #"{"origin":"us","incarnation":0,"sequence":2,"key":"k"}"#,
             #"{"origin":"us","incarnation":0,"sequence":-2,"key":"k","value":"v"}"#,
             #"{"origin":"us","incarnation":0,"sequence":2,"key":"k","value":"v","colour":"red"}"#,

@@ -24,7 +24,7 @@ import Testing
 
     @Test(
         "a waiting subcommand names the process that has the store open, and continues when that process closes it",
-        arguments: Rounds.allInCI([
+        arguments: Rounds.quarter([
             ["ack", "--region", "eu", "--through", "1"], ["compact", "--in-place", "--yes"], ["digest"], ["upgrade"],
         ])
     )
@@ -56,7 +56,7 @@ import Testing
         #expect(try holder.close())
     }
 
-    @Test("a signal ends a waiting subcommand at once", arguments: Rounds.allInCI([SIGINT, SIGTERM])) func signal(
+    @Test("a signal ends a waiting subcommand at once", arguments: Rounds.quarter([SIGINT, SIGTERM])) func signal(
         number: CInt
     ) throws {
         let store = try ToolStore()

@@ -130,7 +130,7 @@ import Testing
     @Test(
         "queues --watch restores the terminal, however it ends",
         .needsPython,
-        arguments: Rounds.allInCI([
+        arguments: Rounds.quarter([
             ("q", 0), ("interrupt", 2), ("terminate", 15), ("stop", 0), ("resize", 0), ("none", 0),
         ])
     )

@@ -12,8 +12,8 @@ import Testing
     private static let seed = Rounds.seed(20_261_151)
     /// The number of images of one store; tests that damage whole pages make one for each page instead.
     private static let imagesOfStore = 100
-    private static let flipImages = Rounds.count(Rounds.count(2, inCI: 4), variable: "HOLDFAST_ROT_FLIPS")
-    private static let pageImages = Rounds.count(Rounds.count(1, inCI: 2), variable: "HOLDFAST_ROT_PAGES")
+    private static let flipImages = Rounds.count(Rounds.count(2, large: 4), variable: "HOLDFAST_ROT_FLIPS")
+    private static let pageImages = Rounds.count(Rounds.count(1, large: 2), variable: "HOLDFAST_ROT_PAGES")
 
     /// Makes stores, damages them in `count` ways, and records damage that is reported wrongly or not at all.
     private func run(

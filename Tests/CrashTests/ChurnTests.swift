@@ -74,7 +74,7 @@ import Testing
 
     @Test(
         "a data file keeps its size while processes that read it are killed at random",
-        arguments: Rounds.allInCI([false, true])
+        arguments: Rounds.quarter([false, true])
     )
     func keepsItsSize(hasJournal: Bool) async throws {
         let seed: UInt64 = 20_261_123

@@ -30,7 +30,7 @@ import Testing
     @Test(
         "on a full disk crashtest gives no result, and says how much space it needs",
         .needsMount(.tmpfs),
-        arguments: Rounds.allInCI([0, 64, 1000])
+        arguments: Rounds.quarter([0, 64, 1000])
     )
     func fullDisk(kibibytes: Int) throws {
         let directory = try TemporaryDirectory()

@@ -137,7 +137,7 @@ private struct Subject {
 @Suite("Recovery from destroyed pages", .throttled) struct DestroyedPageTests {
     @Test(
         "whichever page is destroyed, a recovery makes a working store with every intact write, and reports the rest",
-        arguments: Rounds.allInCI(VariedStore.Kind.allCases)
+        arguments: Rounds.quarter(VariedStore.Kind.allCases)
     )
     func onePage(kind: VariedStore.Kind) async throws {
         let subject = try await Subject(kind, seed: Rounds.seed(1))
@@ -148,7 +148,7 @@ private struct Subject {
 
     @Test(
         "after the loss of a run of pages, or of the file's end, a recovery has every write of the journal",
-        arguments: Rounds.allInCI([VariedStore.Kind.restarted, .selfCompacted]),
+        arguments: Rounds.quarter([VariedStore.Kind.restarted, .selfCompacted]),
         [false, true]
     )
     func runs(kind: VariedStore.Kind, truncates: Bool) async throws {

@@ -217,7 +217,7 @@ private struct KillTally {
 
     @Test(
         "a rewrite that is killed at a named step leaves the complete old store or the complete new one",
-        arguments: Rounds.allInCI(KillScenario.allCases.filter { !$0.makesStore }),
+        arguments: Rounds.quarter(KillScenario.allCases.filter { !$0.makesStore }),
         0..<Length.seeds
     )
     func rewriting(scenario: KillScenario, share: Int) async throws {

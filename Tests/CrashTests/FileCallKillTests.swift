@@ -67,7 +67,7 @@ import Testing
 
     @Test(
         "a store whose creation was killed at any file call can be created again",
-        arguments: Rounds.allInCI([false, true])
+        arguments: Rounds.quarter([false, true])
     )
     func making(isTorn: Bool) throws {
         let tools = try TemporaryDirectory()

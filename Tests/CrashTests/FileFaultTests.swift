@@ -34,7 +34,7 @@ struct FileFault: Sendable, CustomTestStringConvertible {
     static var sample: [Self] {
         guard FileFaultTests.seeds == nil else { return all }
         let distinct = all.filter { $0.number != EDQUOT && !($0.lasts && $0.calls == "other" && $0.number == EIO) }
-        return Rounds.allInCI(distinct)
+        return Rounds.quarter(distinct)
     }
 
     var name: String {

@@ -13,7 +13,7 @@ import Testing
     /// A test cannot mount these file systems, so a library replaces the system's answer about the file system.
     @Test(
         "a store on a network file system is refused, and no file is created or read there",
-        arguments: Rounds.allInCI([
+        arguments: Rounds.quarter([
             ("6969", "NFS"), ("FF534D42", "SMB"), ("FE534D42", "SMB"), ("01021997", "9P"), ("00C36400", "Ceph"),
             ("5346414F", "AFS"), ("01161970", "GFS2"), ("7461636F", "OCFS2"),
         ])

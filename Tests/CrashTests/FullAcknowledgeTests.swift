@@ -27,7 +27,7 @@ import Testing
     @Test(
         "on a full tmpfs every acknowledgement succeeds, and then appends succeed again without a restart",
         .needsMount(.tmpfs),
-        arguments: Rounds.allInCI([(false, 1), (true, 2)] as [(Bool, UInt64)])
+        arguments: Rounds.quarter([(false, 1), (true, 2)] as [(Bool, UInt64)])
     )
     func tmpfs(isFilledByOthers: Bool, seed: UInt64) throws {
         try acknowledge(.tmpfs, Self.count ?? 400, isFilledByOthers: isFilledByOthers, seed: seed)
@@ -36,7 +36,7 @@ import Testing
     @Test(
         "on a full ext4 every acknowledgement succeeds, and then appends succeed again without a restart",
         .needsMount(.ext4),
-        arguments: Rounds.allInCI([(false, 3), (true, 4)] as [(Bool, UInt64)])
+        arguments: Rounds.quarter([(false, 3), (true, 4)] as [(Bool, UInt64)])
     )
     func ext4(isFilledByOthers: Bool, seed: UInt64) throws {
         try acknowledge(.ext4, Self.count ?? 200, isFilledByOthers: isFilledByOthers, seed: seed)

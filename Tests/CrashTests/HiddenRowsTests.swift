@@ -88,7 +88,7 @@ import Testing
 
     @Test(
         "missing rows are reported when a store is opened and when it is listed",
-        arguments: Rounds.allInCI(Loss.allCases)
+        arguments: Rounds.quarter(Loss.allCases)
     )
     func told(loss: Loss) async throws {
         let directory = try TemporaryDirectory()

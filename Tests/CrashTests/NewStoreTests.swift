@@ -68,7 +68,7 @@ private struct Site {
 @Suite("Processes that create a store in one directory", .throttled) struct NewStoreTests {
     @Test(
         "if two subcommands create a store in one directory, the first to finish succeeds, and the other is refused",
-        arguments: Rounds.allInCI(
+        arguments: Rounds.quarter(
             Rounds.pairs(Maker.allCases.filter { $0 != .create }, [Maker.restore, .load, .create])
         )
     )
@@ -89,7 +89,7 @@ private struct Site {
 
     @Test(
         "while a subcommand holds a new directory, any other one is refused and changes nothing",
-        arguments: Rounds.allInCI(
+        arguments: Rounds.quarter(
             Rounds.pairs(Maker.allCases.filter { $0 != .create }, [Maker.backup, .load, .recover, .create])
         )
     )
@@ -177,7 +177,7 @@ private struct Site {
     @Test(
         "every subcommand that writes a store reports a full disk as such, and leaves no files on it",
         .needsMount(.tmpfs),
-        arguments: Rounds.allInCI(Rounds.pairs(Maker.allCases.filter { $0 != .create }, [256, 100, 8]))
+        arguments: Rounds.quarter(Rounds.pairs(Maker.allCases.filter { $0 != .create }, [256, 100, 8]))
     )
     fileprivate func fullDisk(maker: Maker, kibibytes: Int) throws {
         let site = try Site()

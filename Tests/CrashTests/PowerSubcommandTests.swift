@@ -84,7 +84,7 @@ enum PowerSubcommand: String, CaseIterable, CustomTestStringConvertible {
 
     @Test(
         "after a power loss the old store is complete, and the new one is complete or refused",
-        arguments: Rounds.allInCI(PowerSubcommand.allCases)
+        arguments: Rounds.quarter(PowerSubcommand.allCases)
     )
     func leavesAllOrNothing(subcommand: PowerSubcommand) async throws {
         let seed = Rounds.seed(20_261_123)

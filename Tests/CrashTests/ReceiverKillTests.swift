@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 @Suite("A receiver that is killed at random", .serialized, .throttled) struct ReceiverKillTests {
-    private static let rounds = Rounds.requested ?? Rounds.count(12, inCI: 30)
+    private static let rounds = Rounds.requested ?? Rounds.count(12, large: 30)
 
     /// The results of all rounds.
     private struct Tally {

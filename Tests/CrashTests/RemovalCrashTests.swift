@@ -22,7 +22,7 @@ import Testing
     /// Kills the tool at each call that changes a file, each time in a new copy of `template`.
     private func eachKill(
         _ template: String,
-        step: Int = Rounds.count(Rounds.count(5, inCI: 3), thorough: 1),
+        step: Int = Rounds.count(Rounds.count(5, large: 3), thorough: 1),
         _ arguments: (String) -> [String],
         _ verify: (String) throws -> Void
     ) throws {
@@ -43,7 +43,7 @@ import Testing
 
     private static let kept = (1...600 as ClosedRange<UInt64>).filter { !"\($0)".hasPrefix("3") }
 
-    @Test("a killed removal has happened completely or not at all", arguments: Rounds.allInCI(["drop", "park"]))
+    @Test("a killed removal has happened completely or not at all", arguments: Rounds.quarter(["drop", "park"]))
     func killed(
         subcommand: String
     ) throws {

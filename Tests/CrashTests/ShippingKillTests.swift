@@ -8,7 +8,7 @@ import TestSupport
 import Testing
 
 @Suite("A sender and a receiver that are killed at random", .serialized, .throttled) struct ShippingKillTests {
-    private static let rounds = Rounds.requested ?? Rounds.count(6, inCI: 12)
+    private static let rounds = Rounds.requested ?? Rounds.count(6, large: 12)
     private static let roundsPerStore = 25
     private static let batch = 16
 

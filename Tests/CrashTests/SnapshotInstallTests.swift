@@ -92,7 +92,7 @@ import Testing
 
     @Test(
         "an installation of a snapshot that is killed at any file call leaves the complete old or new state",
-        arguments: Rounds.allInCI([false, true])
+        arguments: Rounds.quarter([false, true])
     )
     func kills(isTorn: Bool) async throws {
         let (made, tools) = (try TemporaryDirectory(), try TemporaryDirectory())

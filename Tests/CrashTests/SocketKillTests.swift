@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 @Suite("SIGKILL of the service or of the tool during commands", .throttled) struct SocketKillTests {
-    private static let rounds = Rounds.requested ?? Rounds.count(4, inCI: 8)
+    private static let rounds = Rounds.requested ?? Rounds.count(4, large: 8)
     private static let lines = 60
 
     /// The keys of a queue, in order.

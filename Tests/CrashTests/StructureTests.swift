@@ -9,7 +9,7 @@ import Testing
 
     @Test(
         "with a flipped bit in LMDB's structures, each read, opening and change is right or reports the damage",
-        arguments: Rounds.allInCI([(kind: "short", standard: 10), (kind: "long", standard: 2)])
+        arguments: Rounds.quarter([(kind: "short", standard: 10), (kind: "long", standard: 2)])
     )
     func flips(kind: String, standard: Int) throws {
         let directory = try TemporaryDirectory()
@@ -20,7 +20,7 @@ import Testing
         let right = StructureJudge(try #require(whole.images.first?.lines))
         try #require(!whole.isSignalled && right.isWhole, "\(whole)")
         let bits = try StructureBits(store)
-        let places = bits.sample(Rounds.requested ?? Rounds.count(standard / 2, inCI: standard), seed: Self.seed)
+        let places = bits.sample(Rounds.requested ?? Rounds.count(standard / 2, large: standard), seed: Self.seed)
         var (tally, bad) = (StructureTally(), 0)
         var left = places[...]
         while !left.isEmpty, bad < 20 {

@@ -127,7 +127,7 @@ import Testing
 
     @Test(
         "recover loses the acknowledged position only of the region whose row is damaged",
-        arguments: Rounds.allInCI(0..<6 as Range<UInt64>)
+        arguments: Rounds.quarter(0..<6 as Range<UInt64>)
     )
     func row(seed: UInt64) async throws {
         var random = SplitMix64(seed: seed)

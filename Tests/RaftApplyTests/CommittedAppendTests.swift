@@ -263,7 +263,7 @@ import Testing
 
     @Test(
         "the digests find a member that has missed a call, without any other client",
-        arguments: Rounds.allInCI([0, 1])
+        arguments: Rounds.quarter([0, 1])
     )
     func missedCall(member: Int) async throws {
         let cluster = try await RollbackCluster()

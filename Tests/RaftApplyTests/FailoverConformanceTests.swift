@@ -10,7 +10,7 @@ import Testing
 
     @Test(
         "the replicated failover controller passes the conformance suite of state machines",
-        arguments: Rounds.allInCI(conformance.cases)
+        arguments: Rounds.quarter(conformance.cases)
     )
     func conforms(case: ConformanceCase) async throws { try await `case`.run() }
 

@@ -43,7 +43,7 @@ import Testing
 
     @Test(
         "a long history needs few steps, and one with an error near its end only a few more",
-        arguments: Rounds.allInCI([8, 16, 32])
+        arguments: Rounds.quarter([8, 16, 32])
     )
     func long(clients: Int) throws {
         var simulation = Simulation(seed: 1)

@@ -8,7 +8,7 @@ import Testing
 
     @Test(
         "a plug passes the conformance suite on an engine that loses, doubles and delays",
-        arguments: Rounds.allInCI(conformance.cases)
+        arguments: Rounds.quarter(conformance.cases)
     )
     func conforms(case: ConformanceCase) async throws { try await `case`.run() }
 
@@ -23,7 +23,7 @@ import Testing
 
     static let application = RaftPlugConformance { try MemoryApplication() }
 
-    @Test("an application with its own entries passes the suite", arguments: Rounds.allInCI(application.cases))
+    @Test("an application with its own entries passes the suite", arguments: Rounds.quarter(application.cases))
     func applicationConforms(case: ConformanceCase) async throws { try await `case`.run() }
 
     @Test("the suite finds each defect of an application", arguments: MemoryApplication.Defect.allCases)

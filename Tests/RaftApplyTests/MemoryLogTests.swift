@@ -14,7 +14,7 @@ import Testing
 
     @Test(
         "the conformance suite of logs finds each defect, by a case of the broken rule",
-        arguments: Rounds.allInCI(LogDefect.allCases)
+        arguments: Rounds.quarter(LogDefect.allCases)
     )
     func catches(defect: LogDefect) async {
         let suite = ReplicatedLogConformance(secondsMax: 10) { DefectiveLog.cluster(defect) }

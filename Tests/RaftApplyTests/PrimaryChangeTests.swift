@@ -60,7 +60,7 @@ import Testing
         #expect(FailoverReason.allCases.filter { target.primaryChanges.count($0) > 0 } == [change.expected.reason])
     }
 
-    @Test("a local controller logs and counts each kind once", arguments: Rounds.allInCI(Change.allCases))
+    @Test("a local controller logs and counts each kind once", arguments: Rounds.quarter(Change.allCases))
     func local(change: Change) async throws {
         let (directory, log) = (try TemporaryDirectory(), LogLines())
         var options = StoreOptions.testing()
@@ -75,7 +75,7 @@ import Testing
         withExtendedLifetime(directory) {}
     }
 
-    @Test("a replicated controller does the same", arguments: Rounds.allInCI(Change.allCases))
+    @Test("a replicated controller does the same", arguments: Rounds.quarter(Change.allCases))
     func replicated(change: Change) async throws {
         let (replicas, log) = (try await Replicas(MemoryLog(), count: 0), LogLines())
         let controller = ReplicatedController(try await replicas.start("r0") { $0.logger = log.logger })

@@ -39,7 +39,7 @@ import Testing
 
     @Test(
         "deliveries go on although a member is sick",
-        arguments: Rounds.allInCI([
+        arguments: Rounds.quarter([
             "plug --fault hungDisk --victim follower", "plug --fault withheldEntries --victim follower",
             "plug --fault frozenDisk --victim leader", "plugWithBoth --fault hungDisk --victim leader",
             "plugWithIsLeading --fault withheldEntries --victim leader", "log --fault frozenDisk --victim leader",
@@ -58,7 +58,7 @@ import Testing
 
     @Test(
         "one clock does not move the log's time",
-        arguments: Rounds.allInCI(["log --fault leapingClock", "plug --fault racingClock"])
+        arguments: Rounds.quarter(["log --fault leapingClock", "plug --fault racingClock"])
     )
     func clock(situation: String) async throws { try await simulate(on: situation + " --limits true --victim leader") }
 
@@ -76,20 +76,20 @@ import Testing
 
     @Test(
         "behind a failing load balancer, a silent region is suspect in time, and one that returns in time never is",
-        arguments: Rounds.allInCI(["local", "log", "plug"])
+        arguments: Rounds.quarter(["local", "log", "plug"])
     )
     func detection(setup: String) async throws {
         try await simulate("--scenario detection --members 3 --rounds \(setup == "local" ? 8 : 2) --setup \(setup)")
     }
 
-    @Test("only a region that reaches the controller is promoted", arguments: Rounds.allInCI(["local", "log", "plug"]))
+    @Test("only a region that reaches the controller is promoted", arguments: Rounds.quarter(["local", "log", "plug"]))
     func successor(setup: String) async throws {
         try await simulate("--scenario successor --members 3 --rounds \(setup == "local" ? 8 : 2) --setup \(setup)")
     }
 
     @Test(
         "with the default settings, only a complete region writes, after its predecessor and its backlog",
-        arguments: Rounds.allInCI(["local", "log", "plug"])
+        arguments: Rounds.quarter(["local", "log", "plug"])
     )
     func lead(setup: String) async throws {
         try await simulate("--scenario lead --members 3 --rounds \(setup == "local" ? 16 : 3) --setup \(setup)")
@@ -97,7 +97,7 @@ import Testing
 
     @Test(
         "a region never shows half of a transaction, and is marked if a restore has lost a write",
-        arguments: Rounds.allInCI(["local", "log", "plug"])
+        arguments: Rounds.quarter(["local", "log", "plug"])
     )
     func delivery(setup: String) async throws {
         try await simulate("--scenario delivery --members 3 --rounds \(setup == "local" ? 4 : 1) --setup \(setup)")
@@ -117,7 +117,7 @@ import Testing
 
     @Test(
         "a restore loses no later write, and hides no loss",
-        arguments: Rounds.allInCI([
+        arguments: Rounds.quarter([
             "plugWithIsLeading --fault rollback", "plug --fault newCluster", "log --fault logGoesBack",
         ])
     )
@@ -125,7 +125,7 @@ import Testing
 
     @Test(
         "no identity stands for two writes after the log has lost its tail, or beside a cluster of the same name",
-        arguments: Rounds.allInCI([
+        arguments: Rounds.quarter([
             "plug --fault lostQuorum --twin false", "plugWithBoth --fault restoredVolumes --twin true",
         ])
     )
@@ -141,7 +141,7 @@ import Testing
         try await simulate(on: "plugWithBoth --limits true --fault kill --fault wipe", rounds: 2)
     }
 
-    @Test("lost and repeated messages change no write", arguments: Rounds.allInCI(["queues", "database"]))
+    @Test("lost and repeated messages change no write", arguments: Rounds.quarter(["queues", "database"]))
     func unreliableNetwork(workload: String) async throws {
         try await simulate("--setup local --workload \(workload) --overlap 1 --rounds 4 --fault unreliableNetwork")
     }

@@ -2,11 +2,11 @@ private import HoldfastPlatform
 
 /// How much of a seeded or combinatorial test runs: a sample by default, and all of it with `HOLDFAST_THOROUGH=1`.
 ///
-/// `HOLDFAST_SEED` selects the sample. CI derives it from the commit, so that all cases run over time. It also
-/// sets `CI=true`, which makes the samples larger.
+/// `HOLDFAST_SEED` selects the sample. CI derives it from the commit, so that all cases run over time.
+/// `HOLDFAST_LARGE_SAMPLE=1` makes the samples two to four times as large.
 public enum Rounds {
     private static let isThorough = System.variable("HOLDFAST_THOROUGH") == "1"
-    private static let isCI = System.variable("CI") == "true"
+    private static let isLarge = System.variable("HOLDFAST_LARGE_SAMPLE") == "1"
     private static let runSeed = setting("HOLDFAST_SEED") ?? 0
 
     /// The value of `HOLDFAST_ROUNDS`; nil if it is not set.
@@ -27,27 +27,29 @@ public enum Rounds {
     /// The value of an environment variable from `Tests/long-runs.txt`, or `quick` if it is not set.
     public static func count(_ quick: Int, variable: String) -> Int { setting(variable) ?? quick }
 
-    /// A count or a stride that makes a plain run cheaper than one in CI; a thorough run has the value of CI.
-    public static func count(_ plain: Int, inCI: Int) -> Int { isCI || isThorough ? inCI : plain }
+    /// A count or a stride: `large` in a large sample and in a thorough run, and `plain` otherwise.
+    public static func count(_ plain: Int, large: Int) -> Int { isLarge || isThorough ? large : plain }
 
     /// A seed that varies with the seed of the run, for a test that must pass with any seed.
     public static func seed(_ base: UInt64) -> UInt64 { base + UInt64(runSeed) }
 
-    /// Seeds from `0..<thorough`: all of them in a thorough run, `inCI` in CI, and a quarter of `inCI` elsewhere.
-    public static func seeds(_ inCI: Int, thorough: Int) -> [UInt64] {
-        (0..<count(isCI ? inCI : (inCI + 3) / 4, thorough: thorough)).map { UInt64((runSeed * inCI + $0) % thorough) }
+    /// Seeds from `0..<thorough`: a quarter of `large`; `large` in a large sample, and all of them in a thorough run.
+    public static func seeds(_ large: Int, thorough: Int) -> [UInt64] {
+        (0..<count(isLarge ? large : (large + 3) / 4, thorough: thorough)).map {
+            UInt64((runSeed * large + $0) % thorough)
+        }
     }
 
-    /// Every `step`th element in CI, and half as many elsewhere; all elements in a thorough run.
+    /// Every `step`th element in a large sample, and otherwise half as many; all elements in a thorough run.
     ///
     /// `offset` shifts the first element, so that several callers can cover different parts of one list.
     public static func sample<Element>(_ all: some Sequence<Element>, step: Int, offset: Int = 0) -> [Element] {
-        every(isCI ? step : 2 * step, of: Array(all), offset: offset)
+        every(isLarge ? step : 2 * step, of: Array(all), offset: offset)
     }
 
-    /// All cases of a slow table in CI and in a thorough run; a quarter of them elsewhere.
-    public static func allInCI<Element>(_ all: some Sequence<Element>) -> [Element] {
-        every(isCI ? 1 : 4, of: Array(all), offset: 0)
+    /// A quarter of the cases of a slow table; all of them in a large sample and in a thorough run.
+    public static func quarter<Element>(_ all: some Sequence<Element>) -> [Element] {
+        every(isLarge ? 1 : 4, of: Array(all), offset: 0)
     }
 
     private static func every<Element>(_ step: Int, of all: [Element], offset: Int) -> [Element] {

@@ -40,7 +40,7 @@ import Testing
 
     @Test(
         "a rewritten store has every row of the old one, also those of a replicated log",
-        arguments: Rounds.allInCI(["replicated", "queues", "left", "failover", "history"]),
+        arguments: Rounds.quarter(["replicated", "queues", "left", "failover", "history"]),
         Way.allCases
     )
     func carried(name: String, way: Way) throws {

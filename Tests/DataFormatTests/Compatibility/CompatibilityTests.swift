@@ -47,7 +47,7 @@ private enum Kept {
 
     @Test(
         "every read subcommand prints the same for an old store as when the store was made",
-        arguments: Rounds.allInCI(Kept.stores)
+        arguments: Rounds.quarter(Kept.stores)
     )
     func reads(fixture: Fixture) throws {
         let kept = try fixture.fingerprint()

@@ -19,7 +19,7 @@ private enum Plan {
     /// The number of new inputs; decoders that create files are slower, and get fewer.
     static func inputs(_ name: String) -> Int {
         let createsFiles = ["scenario", "load", "pages", "store", "recover", "ledger"].contains(name)
-        return createsFiles ? Rounds.count(10, inCI: 40) : Rounds.count(250, inCI: 1000)
+        return createsFiles ? Rounds.count(10, large: 40) : Rounds.count(250, large: 1000)
     }
 }
 

@@ -38,7 +38,7 @@ import Testing
 
     @Test(
         "a line of many small values is refused, and takes memory only in proportion to its length",
-        arguments: Rounds.allInCI([0, 1, 2, 3])
+        arguments: Rounds.quarter([0, 1, 2, 3])
     )
     func refused(shape: Int) async {
         Heap.prepare()

@@ -15,7 +15,7 @@ import Testing
 
     @Test(
         "a journal returns every record that was not freed, after any appends, frees and restarts",
-        arguments: Rounds.allInCI(1...5 as ClosedRange<UInt64>)
+        arguments: Rounds.quarter(1...5 as ClosedRange<UInt64>)
     )
     func model(seed: UInt64) throws {
         var random = SplitMix64(seed: seed)

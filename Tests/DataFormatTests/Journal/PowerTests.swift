@@ -57,7 +57,7 @@ import Testing
 
     @Test(
         "after a power loss every acknowledged record is there, and the last one is complete or missing",
-        arguments: Rounds.allInCI(1...3 as ClosedRange<UInt64>)
+        arguments: Rounds.quarter(1...3 as ClosedRange<UInt64>)
     )
     func cuts(seed: UInt64) throws {
         var random = SplitMix64(seed: seed)

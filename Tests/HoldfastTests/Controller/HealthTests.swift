@@ -102,7 +102,7 @@ import Testing
 
     @Test(
         "while appends find no space, new limits drop the oldest entries at once",
-        arguments: Rounds.allInCI([false, true])
+        arguments: Rounds.quarter([false, true])
     )
     func makesRoom(isTotal: Bool) async throws {
         let deployment = try await Deployment(options: .testing(compressionLevel: 0, mapSizeBytes: 16 << 20))

@@ -120,7 +120,7 @@ private struct Receivers {
 
     @Test(
         "a receiver never takes a new write for an old one, whatever happens to the store",
-        arguments: Rounds.allInCI(1...8 as ClosedRange<UInt64>)
+        arguments: Rounds.quarter(1...8 as ClosedRange<UInt64>)
     )
     func neverTwice(seed: UInt64) async throws {
         var history = try await History(seed: seed)

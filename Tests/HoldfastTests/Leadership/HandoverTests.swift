@@ -37,7 +37,7 @@ import Testing
         }
     }
 
-    @Test("no two regions are inside a write at once", arguments: Rounds.allInCI(1...4 as ClosedRange<UInt64>))
+    @Test("no two regions are inside a write at once", arguments: Rounds.quarter(1...4 as ClosedRange<UInt64>))
     func exclusive(seed: UInt64) async throws {
         let deployment = try await Deployment(Self.regions, suspectAfterMilliseconds: 3_600_000, options: .small)
         let (controller, time) = (deployment.controller, deployment.time)

@@ -61,7 +61,7 @@ import Testing
             .with { $0.loweredAt = 60 },
     ]
 
-    @Test("a backlog uses most of the allowance of every kind of limiter", arguments: Rounds.allInCI(table))
+    @Test("a backlog uses most of the allowance of every kind of limiter", arguments: Rounds.quarter(table))
     func share(row: Row) {
         for (refusal, mean) in zip(Refusal.allCases, row.means) {
             var shares: [Double] = []

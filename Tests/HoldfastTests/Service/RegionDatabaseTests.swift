@@ -33,7 +33,7 @@ struct RegionDatabaseTests {
                 return try await Tool.runBeside(words, program: Tool.worker)
             }
             // The rounds take longer on PostgreSQL, and the steps are the same.
-            for step in Rounds.sample(1...200, step: engine == .postgres ? 5 : Rounds.count(3, inCI: 1)) {
+            for step in Rounds.sample(1...200, step: engine == .postgres ? 5 : Rounds.count(3, large: 1)) {
                 for database in databases { try database.clear() }
                 let first = try await run(step, killedAt: step, ["a"])
                 guard first.isSignalled else {

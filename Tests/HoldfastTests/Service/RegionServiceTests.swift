@@ -148,7 +148,7 @@ import Testing
 
     @Test(
         "at the end it refuses writes, empties the outbox, gives up a send, and closes the store",
-        arguments: Rounds.allInCI([false, true])
+        arguments: Rounds.quarter([false, true])
     )
     func ending(isInGroup: Bool) async throws {
         let isSending = Lock(false)

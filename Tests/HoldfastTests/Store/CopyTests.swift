@@ -31,7 +31,7 @@ import Testing
 
     @Test(
         "a copy by 'cp -a' opens with every write that was acknowledged before it began",
-        arguments: Rounds.allInCI([[100_000], [20], [300_000, 20, 100_000, 5_000]])
+        arguments: Rounds.quarter([[100_000], [20], [300_000, 20, 100_000, 5_000]])
     )
     func copies(sizes: [Int]) async throws { try await check(#"cp -a "$0" "$1""#, sizes: sizes) }
 

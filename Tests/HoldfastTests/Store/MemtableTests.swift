@@ -39,7 +39,7 @@ import Testing
 
     @Test(
         "rows in memory and rows in the data file are read as one table",
-        arguments: Rounds.allInCI(1...40 as ClosedRange<UInt64>)
+        arguments: Rounds.quarter(1...40 as ClosedRange<UInt64>)
     )
     func merged(seed: UInt64) throws {
         var random = SplitMix64(seed: seed)

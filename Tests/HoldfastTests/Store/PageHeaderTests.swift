@@ -105,7 +105,7 @@ import Testing
 
     @Test(
         "a page with a wrong number or length costs no other block, however its queue is emptied",
-        arguments: Rounds.allInCI(0..<4 as Range<UInt64>)
+        arguments: Rounds.quarter(0..<4 as Range<UInt64>)
     )
     func contained(seed: UInt64) async throws {
         var random = SplitMix64(seed: seed)

@@ -178,7 +178,7 @@ import Testing
 
     @Test(
         "the pages of a commit are overwritten in the third commit after it at the earliest",
-        arguments: Rounds.allInCI(0..<4 as Range<UInt64>)
+        arguments: Rounds.quarter(0..<4 as Range<UInt64>)
     )
     func reuse(seed: UInt64) async throws {
         var random = SplitMix64(seed: seed)

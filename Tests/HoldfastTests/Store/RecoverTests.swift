@@ -164,7 +164,7 @@ private struct Expected {
 
     @Test(
         "recover finds every entry on a leaf page, even without meta pages and branch pages",
-        arguments: Rounds.allInCI(0..<12 as Range<UInt64>)
+        arguments: Rounds.quarter(0..<12 as Range<UInt64>)
     )
     func carved(seed: UInt64) async throws {
         var random = SplitMix64(seed: seed)

@@ -19,7 +19,7 @@ import Testing
 
     @Test(
         "the health warns before they use up LMDB's handles, and a restart frees them",
-        arguments: Rounds.allInCI([false, true])
+        arguments: Rounds.quarter([false, true])
     )
     func restart(isKilled: Bool) async throws {
         let deployment = try await Deployment(["us", "eu"])

@@ -53,7 +53,7 @@ import HoldfastGRDB
         ("58P01", "could not open file \"base/5/16384\": No such file or directory", .corruption),
     ]
 
-    @Test("in any style of description", arguments: Rounds.allInCI(Style.allCases)) func styles(style: Style) {
+    @Test("in any style of description", arguments: Rounds.quarter(Style.allCases)) func styles(style: Style) {
         let aborted = "current transaction is aborted, commands ignored until end of transaction block"
         let example = style.error(state: "25P02", message: aborted, values: ErrorFormat.failingStatement)
         let format = ErrorFormat(example: example)

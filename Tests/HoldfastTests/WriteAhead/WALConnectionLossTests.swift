@@ -10,7 +10,7 @@ import Testing
 @Suite("A database connection that is lost between any two statements", .throttled, .needsPython)
 struct WALConnectionLossTests {
     @Test("on SQLite, the databases end equal or the right region is reported") func sqlite() async throws {
-        try await TestEngine.sqlite.run { try await dropEverywhere($0, stride: Rounds.count(4, inCI: 1)) }
+        try await TestEngine.sqlite.run { try await dropEverywhere($0, stride: Rounds.count(4, large: 1)) }
     }
 
     @Test("on PostgreSQL, the databases end equal or the right region is reported", TestEngine.needsPostgres)

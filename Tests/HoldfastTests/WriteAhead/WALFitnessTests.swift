@@ -37,7 +37,7 @@ import Testing
         }
     }
 
-    @Test("a table that only one region cannot read is reported", arguments: Rounds.allInCI([0, 1]))
+    @Test("a table that only one region cannot read is reported", arguments: Rounds.quarter([0, 1]))
     func unreadable(index: Int) async throws {
         try await WALDeployment.run { d in
             func fail(_ regions: [WALRegion], with message: String?) {

@@ -23,7 +23,7 @@ import Testing
 
     @Test(
         "R9: a store that lacks entries waits for all regions, and continues from the newest database",
-        arguments: Rounds.allInCI(Loss.allCases)
+        arguments: Rounds.quarter(Loss.allCases)
     )
     func lostStore(loss: Loss) async throws {
         try await WALDeployment.run { d in
@@ -60,7 +60,7 @@ import Testing
         }
     }
 
-    @Test("a foreign database neither wins a reset nor is changed by it", arguments: Rounds.allInCI([false, true]))
+    @Test("a foreign database neither wins a reset nor is changed by it", arguments: Rounds.quarter([false, true]))
     func foreign(isStoreNew: Bool) async throws {
         try await WALDeployment.run { d in
             try d.eu.sql.run("UPDATE holdfast_position SET deployment = 7, log = 8, log_index = 1000")

@@ -8,7 +8,7 @@ import Testing
 struct WALResyncTests {
     @Test(
         "R1, R5 and R6: an idle store marks a wrong database, and clears the mark once it is replaced",
-        arguments: Rounds.allInCI(["log_index = 0, tag = 0", "tag = tag + 1", "log = log + 1"])
+        arguments: Rounds.quarter(["log_index = 0, tag = 0", "tag = tag + 1", "log = log + 1"])
     )
     func probed(change: String) async throws {
         try await WALDeployment.run { d in
