@@ -33,11 +33,12 @@ public enum Rounds {
     /// A seed that varies with the seed of the run, for a test that must pass with any seed.
     public static func seed(_ base: UInt64) -> UInt64 { base + UInt64(runSeed) }
 
-    /// Seeds from `0..<thorough`: a quarter of `large`; `large` in a large sample, and all of them in a thorough run.
+    /// Seeds from `0..<thorough`.
+    ///
+    /// A thorough run gets all of them, a large sample gets `large` of them, and a plain run gets a quarter as many.
     public static func seeds(_ large: Int, thorough: Int) -> [UInt64] {
-        (0..<count(isLarge ? large : (large + 3) / 4, thorough: thorough)).map {
-            UInt64((runSeed * large + $0) % thorough)
-        }
+        let size = count(isLarge ? large : (large + 3) / 4, thorough: thorough)
+        return (0..<size).map { UInt64((runSeed * size + $0) % thorough) }
     }
 
     /// Every `step`th element in a large sample, and otherwise half as many; all elements in a thorough run.
