@@ -97,9 +97,10 @@ struct PlugRecoveryTests {
     @Test("a member that misses entries finds out, and the others go on") func gap() async throws {
         let plugs = try await Plugs(count: 2)
         let third = try await Plugs.open(plugs.path(2), "m2")
-        let isCut = Lock(false)
+        // The engine's thread can lag behind the appends, so the missed entries are selected by their indexes.
+        let missed = Lock<Range<UInt64>>(0..<0)
         let callbacks = MemoryEngine.Callbacks(
-            apply: { entry, index in if !isCut.withLock({ $0 }) { third.apply(entry, at: index) } },
+            apply: { entry, index in if !missed.withLock({ $0.contains(index) }) { third.apply(entry, at: index) } },
             snapshot: { _ in },
             restore: { _ in }
         )
@@ -108,11 +109,18 @@ struct PlugRecoveryTests {
         third.connect { try await engine.propose($0) }
         try await plugs.append(1...5)
         #expect(try await Plugs.count(third) == 5)
-        isCut.withLock { $0 = true }
+        missed.withLock { $0 = engine.lastIndex + 1 ..< .max }
         try await plugs.append(6...9)
-        isCut.withLock { $0 = false }
-        try await ReplicatedController(plugs[0]).checkDigest()
-        try await until { third.replica.stateMachine.failure != nil }
+        missed.withLock { $0 = $0.lowerBound..<engine.lastIndex + 1 }
+        // Members report only their newest digest. If they request one in a session whose opening the third has missed,
+        // it has none to compare until the next write, so request another.
+        var requested: UInt64?
+        try await until {
+            third.replica.stateMachine.failure != nil
+        } step: {
+            guard plugs[0].replica.stateMachine.holder.published.lastDigestIndex != requested else { return }
+            requested = try await ReplicatedController(plugs[0]).checkDigest()
+        }
         #expect(third.replica.stateMachine.failure?.code == .digestMismatch)
         try await plugs.append(10...12, to: 1)
         #expect(try await Plugs.count(plugs[0]) == 12)
