@@ -72,13 +72,14 @@ package final class FileLock: Sendable {
 /// registering it. The child then closes all registered descriptors.
 enum ForkTable {
     private static let descriptors: Lock<Set<CInt>> = {
-        // The child of a fork has only one thread and must not allocate memory, so its handler only reads the set.
+        // The child of a fork must not allocate memory, so its handler empties the set in place. A number that stayed
+        // there could belong to another file at the child's next fork.
         _ = pthread_atfork(
             { descriptors.hold() },
             { descriptors.release() },
             {
                 descriptors.release()
-                descriptors.withLock { for descriptor in $0 { Glibc.close(descriptor) } }
+                descriptors.withLock { while let descriptor = $0.popFirst() { Glibc.close(descriptor) } }
             }
         )
         return Lock([])
