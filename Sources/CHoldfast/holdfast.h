@@ -15,11 +15,14 @@
 // promptly, and must not throw or jump out. Do not hold a lock that a callback needs while you make a call that blocks.
 // A callback may call only the functions that its description names, besides holdfast_free and holdfast_version.
 //
-// The process. The library starts threads, some of which stay until the process ends, so dlclose does not unload it,
-// and the child of a fork must not use it. It installs no signal handler, and you need not ignore SIGPIPE. It ends the
-// process if memory runs out. If file descriptors run out, calls that need one fail, and the process survives. Its
-// files and connections are close-on-exec, except for an unnamed socket pair inside libcurl. All members share one
-// inotify instance.
+// The process. The library starts threads, some of which stay until the process ends, so dlclose does not unload it.
+// It installs no signal handler, and you need not ignore SIGPIPE. It ends the process if memory runs out. If file
+// descriptors run out, calls that need one fail, and the process survives. Its files and connections are close-on-exec,
+// except for an unnamed socket pair inside libcurl. All members share one inotify instance.
+//
+// Fork. A daemon must fork before its first holdfast_open, even one that fails, because a child does not inherit the
+// threads. In the child of a later fork, each function that can fail returns "forkedChild", and holdfast_close,
+// holdfast_proposed and holdfast_end_write do nothing. The parent is not affected.
 //
 // Exit. You may call exit while members are open. The library's exit handlers start no further callback, sync the
 // members, and stop their deliveries before OpenSSL frees its state. They wait for at most 7 seconds, but the kernel

@@ -24,9 +24,9 @@ nonisolated(unsafe) private let versionText = unsafe strdup(programVersion)
     _ context: UInt,
     _ plug: UnsafeMutablePointer<OpaquePointer?>?
 ) -> CError? {
-    unsafe reporting { () throws(HoldfastError) in
+    unsafe plug?.pointee = nil
+    return unsafe reporting { () throws(HoldfastError) in
         guard let plug = unsafe plug else { throw .invalidArgument("'plug' is NULL") }
-        unsafe plug.pointee = nil
         try Callbacks.checkMayBlock()
         let options = try MemberOptions(parsing: try unsafe text(options, "options"))
         var output: HostLog.Output?
@@ -35,7 +35,9 @@ nonisolated(unsafe) private let versionText = unsafe strdup(programVersion)
     }
 }
 
-@c @implementation public func holdfast_close(_ plug: OpaquePointer?) { try? unsafe Handle.of(plug).close() }
+@c @implementation public func holdfast_close(_ plug: OpaquePointer?) {
+    ignoringErrors { () throws(HoldfastError) in try unsafe Handle.of(plug).close() }
+}
 
 @c @implementation public func holdfast_connect(
     _ plug: OpaquePointer?,
@@ -52,12 +54,14 @@ nonisolated(unsafe) private let versionText = unsafe strdup(programVersion)
 }
 
 @c @implementation public func holdfast_proposed(_ ticket: UInt64, _ outcome: CInt, _ reason: CText?) {
-    guard outcome != HOLDFAST_COMMITTED else { return Tickets.complete(ticket, failure: nil) }
-    let failure = HoldfastError(
-        code: outcome == HOLDFAST_NOT_PROPOSED ? .logUnavailable : .outcomeUnknown,
-        message: unsafe reason.map { unsafe String(cString: $0) } ?? "the proposal has failed"
-    )
-    Tickets.complete(ticket, failure: failure)
+    ignoringErrors {
+        guard outcome != HOLDFAST_COMMITTED else { return Tickets.complete(ticket, failure: nil) }
+        let failure = HoldfastError(
+            code: outcome == HOLDFAST_NOT_PROPOSED ? .logUnavailable : .outcomeUnknown,
+            message: unsafe reason.map { unsafe String(cString: $0) } ?? "the proposal has failed"
+        )
+        Tickets.complete(ticket, failure: failure)
+    }
 }
 
 @c @implementation public func holdfast_apply(
@@ -119,7 +123,7 @@ nonisolated(unsafe) private let versionText = unsafe strdup(programVersion)
 }
 
 @c @implementation public func holdfast_end_write(_ plug: OpaquePointer?) {
-    try? unsafe Handle.of(plug).withMember { $0.keeper?.endWrite() }
+    ignoringErrors { () throws(HoldfastError) in try unsafe Handle.of(plug).withMember { $0.keeper?.endWrite() } }
 }
 
 @c @implementation public func holdfast_sync(_ plug: OpaquePointer?, _ index: UnsafeMutablePointer<UInt64>?) -> CError?
@@ -181,6 +185,9 @@ nonisolated(unsafe) private let versionText = unsafe strdup(programVersion)
 @c public func __wrap_open(_ path: CText, _ flags: CInt, _ mode: UInt32) -> CInt {
     unsafe FileDescriptors.openForDispatch(path, flags, mode)
 }
+
+/// Runs the body of a function that returns no error.
+private func ignoringErrors(_ body: () throws(HoldfastError) -> Void) { unsafe free(reporting(body)) }
 
 private func withMember(_ plug: OpaquePointer?, _ body: (Member) throws(HoldfastError) -> Void) -> CError? {
     unsafe reporting { () throws(HoldfastError) in try unsafe Handle.of(plug).withMember(body) }

@@ -1,5 +1,6 @@
 // Unsafe: a `holdfast_plug *` is the address of a `Handle`, which is never released.
 
+private import CHoldfast
 private import Dispatch
 private import Glibc
 internal import HoldfastCore
@@ -13,8 +14,6 @@ private import RaftApply
 final class Handle: Sendable {
     /// Keeps the handles alive, in a way that leak checkers accept.
     private static let all = Lock<[Handle]>([])
-    /// The process that has the members' threads, which the child of a fork does not inherit.
-    private static let process = getpid()
 
     private let member: Lock<Member?>
     /// The calls in progress, including the one that closes the member.
@@ -27,13 +26,10 @@ final class Handle: Sendable {
     static func register(_ member: Member) -> OpaquePointer {
         let handle = Handle(member)
         all.withLock { all in
-            if all.isEmpty {
-                _ = process
-                atexit { Handle.syncAll() }
-            }
+            if all.isEmpty { atexit { if !holdfast_lacks_threads() { Handle.syncAll() } } }
             // Exit handlers run in reverse order, and a later member may be the first that registers one for TLS.
             if all.isEmpty || member.usesTLS && !all.contains(where: \.usesTLS) {
-                atexit { Callbacks.closeAllForExit() }
+                atexit { if !holdfast_lacks_threads() { Callbacks.closeAllForExit() } }
             }
             all.append(handle)
         }
@@ -42,7 +38,6 @@ final class Handle: Sendable {
 
     /// Syncs the members that are open at an orderly exit, so that their hosts need not repeat any call.
     private static func syncAll() {
-        guard getpid() == process else { return }
         let open = all.withLock { $0 }.filter { $0.member.withLock { $0 != nil } }
         guard !open.isEmpty else { return }
         let done = DispatchSemaphore(value: 0)

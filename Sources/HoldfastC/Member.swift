@@ -1,3 +1,4 @@
+private import CHoldfast
 private import HTTPTransport
 internal import HoldfastCore
 private import HoldfastCurl
@@ -29,6 +30,7 @@ final class Member: Sendable {
     static func open(_ options: MemberOptions, loggingTo output: HostLog.Output?) throws(HoldfastError) -> Member {
         // libdispatch traps if it cannot create its event loop.
         try system { () throws(SystemError) in try FileDescriptors.checkAvailable(descriptorsNeeded) }
+        holdfast_record_threads()
         if !options.servers.isEmpty { CurlClient.prepare(usesTLS: options.usesTLS) }
         let callbacks = Callbacks()
         let handler = HostLog(output: output, callbacks: callbacks, logLevel: options.logLevel)

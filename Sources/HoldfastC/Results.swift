@@ -7,7 +7,10 @@ internal import HoldfastCore
 private import HoldfastTextFormats
 
 /// Runs `body`, and returns a copy of its error; nil if it succeeds.
+///
+/// In the child of a later fork, it returns an error at once, because any Swift code could deadlock; see `fork.c`.
 func reporting(_ body: () throws(HoldfastError) -> Void) -> CError? {
+    if holdfast_lacks_threads() { return unsafe holdfast_new_fork_error() }
     do {
         try body()
         return nil

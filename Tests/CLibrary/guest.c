@@ -13,6 +13,7 @@
 #include <fcntl.h>
 #include <glob.h>
 #include <sched.h>
+#include <semaphore.h>
 #include <signal.h>
 #include <sys/resource.h>
 #include <sys/socket.h>
@@ -38,6 +39,11 @@ static bool is_kind(int descriptor, const char *kind) {
     char path[64], target[64] = "";
     snprintf(path, sizeof path, "/proc/self/fd/%d", descriptor);
     return readlink(path, target, sizeof target - 1) > 0 && strncmp(target, kind, strlen(kind)) == 0;
+}
+
+static void await_success(pid_t child) {
+    int status;
+    CHECK(waitpid(child, &status, 0) == child && status == 0);
 }
 
 // ---- A shortage of descriptors
@@ -167,16 +173,23 @@ static void keeps_the_hosts_files(void) {
     CHECK(count_paths("state/*/data.mdb") == 2);
 }
 
+static _Thread_local bool waits_for_slow_disk;
+
+// Replaces the C library's function, because the exit handler would give up on the disk of a busy machine.
+int sem_timedwait(sem_t *semaphore, const struct timespec *deadline) {
+    return waits_for_slow_disk ? sem_wait(semaphore) : sem_clockwait(semaphore, CLOCK_REALTIME, deadline);
+}
+
 static void syncs_at_an_exit(void) {
     enum { INDEX = 1000 };
     pid_t child = fork();
     if (child == 0) {
         start(&member, "state", "");
         OK(holdfast_apply_append(member.plug, INDEX, 0, &blue, 1, eu, 1));
+        waits_for_slow_disk = true;
         exit(0);
     }
-    int status;
-    CHECK(waitpid(child, &status, 0) == child && status == 0);
+    await_success(child);
     start(&member, "state", "");
     CHECK(member.index == INDEX);
     stop(&member);
@@ -245,6 +258,95 @@ static void members_share_an_inotify_instance(void) {
     CHECK(count_inotify_instances() == 0);
 }
 
+// ---- Forks
+
+static _Thread_local bool starts_rival;
+static pthread_t rival;
+static atomic_int rival_id;
+
+static void *ask_for_version(void *unused) {
+    rival_id = gettid();
+    CHECK(holdfast_version());
+    return unused;
+}
+
+static bool is_asleep(int thread) {
+    char path[64], state;
+    snprintf(path, sizeof path, "/proc/self/task/%d/stat", thread);
+    FILE *status = fopen(path, "r");
+    CHECK(status && fscanf(status, "%*d %*s %c", &state) == 1 && fclose(status) == 0);
+    return state == 'S';
+}
+
+// Replaces the C library's function. The first holdfast_version calls it under a lock of Swift's runtime, for which
+// this makes another thread wait.
+char *strdup(const char *text) {
+    if (starts_rival) {
+        CHECK(pthread_create(&rival, NULL, ask_for_version, NULL) == 0);
+        AWAIT(rival_id && is_asleep(rival_id));
+    }
+    return strndup(text, strlen(text));
+}
+
+static void works_in_a_daemon(void) {
+    pid_t child = fork();
+    if (child == 0) {
+        starts_rival = true;
+        CHECK(holdfast_version());
+        starts_rival = false;
+        CHECK(rival_id && pthread_join(rival, NULL) == 0);
+        start(&member, "state", "");
+        deploy(&member);
+        commit(&member, blue, eu, 1);
+        CHECK(answers(&member, "health {}", TEXT("entries":1)));
+        stop(&member);
+        exit(0);
+    }
+    await_success(child);
+}
+
+static void refuses_later_children(void) {
+    start(&member, "state", "");
+    // The member's threads are still starting, and so often hold locks of Swift's runtime.
+    for (int round = 0; round < 20; round++) {
+        pid_t child = fork();
+        if (child == 0) {
+            holdfast_plug *second = member.plug;
+            FAILS("forkedChild", holdfast_apply_append(member.plug, 100, 0, &blue, 1, eu, 1));
+            FAILS("forkedChild", holdfast_call(member.plug, "health {}", NULL));
+            FAILS("forkedChild", holdfast_open(TEXT({"path":"second","cluster":"c","name":"n"}), NULL, 0, &second));
+            CHECK(!second);
+            holdfast_close(member.plug);
+            exit(0);
+        }
+        await_success(child);
+    }
+    deploy(&member);
+    commit(&member, blue, eu, 1);
+    CHECK(answers(&member, "health {}", TEXT("entries":1)));
+    CHECK(access("second", F_OK) != 0);
+    stop(&member);
+}
+
+// A child closes its copies of the store's locks, and then gets the same numbers for files of its own.
+static void keeps_the_files_of_a_grandchild(void) {
+    enum { REUSED = 64 };
+    start(&member, "state", "");
+    pid_t child = fork();
+    if (child == 0) {
+        for (int descriptor = 0; descriptor < REUSED;) CHECK((descriptor = open("/dev/null", O_RDONLY)) >= 0);
+        pid_t grandchild = fork();
+        if (grandchild == 0) {
+            for (int descriptor = 0; descriptor < REUSED; descriptor++) CHECK(fcntl(descriptor, F_GETFD) >= 0);
+            _exit(0);
+        }
+        await_success(grandchild);
+        _exit(0);
+    }
+    await_success(child);
+    stop(&member);
+}
+
 int main(int count, char **arguments) {
     const struct {
         const char *name;
@@ -258,6 +360,9 @@ int main(int count, char **arguments) {
         {"callbacks", runs_no_callback_at_an_exit},
         {"snapshot", removes_a_killed_snapshot},
         {"inotify", members_share_an_inotify_instance},
+        {"daemon", works_in_a_daemon},
+        {"fork", refuses_later_children},
+        {"grandchild", keeps_the_files_of_a_grandchild},
     };
     CHECK(count == 2);
     for (size_t i = 0; i < sizeof scenarios / sizeof *scenarios; i++) {

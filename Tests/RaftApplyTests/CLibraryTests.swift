@@ -53,7 +53,10 @@ import Testing
 
     @Test(
         "it does no harm to its host",
-        arguments: ["shortage", "exit", "sync", "callbacks", "children", "files", "snapshot", "inotify"]
+        arguments: [
+            "shortage", "exit", "sync", "callbacks", "children", "files", "snapshot", "inotify", "daemon", "fork",
+            "grandchild",
+        ]
     )
     func guest(scenario: String) async throws {
         let source = Tool.source("Tests/CLibrary/guest.c").path
