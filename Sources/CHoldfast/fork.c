@@ -5,8 +5,9 @@
 // for such a lock, the kernel refuses to unlock it, and the runtime retries for ever. The variables are private to the
 // runtime, so the child resets all thread-local variables of this library to those of a new thread.
 //
-// This is C because Swift code uses those variables. After a later fork, it could also wait for a lock of the runtime
-// that one of the parent's threads held, even to create an error. Tools/build-library compiles this file.
+// This file is C because Swift code uses those variables itself. In a child that was forked after holdfast_open, even
+// creating an error in Swift could deadlock on a runtime lock that a thread of the parent held at the fork.
+// Tools/build-library compiles the file.
 
 #define _GNU_SOURCE
 #include "fork.h"

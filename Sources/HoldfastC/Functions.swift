@@ -186,7 +186,7 @@ nonisolated(unsafe) private let versionText = unsafe strdup(programVersion)
     unsafe FileDescriptors.openForDispatch(path, flags, mode)
 }
 
-/// Runs the body of a function that returns no error.
+/// Like `reporting`, including its check for a forked child, for a C function that cannot return an error.
 private func ignoringErrors(_ body: () throws(HoldfastError) -> Void) { unsafe free(reporting(body)) }
 
 private func withMember(_ plug: OpaquePointer?, _ body: (Member) throws(HoldfastError) -> Void) -> CError? {

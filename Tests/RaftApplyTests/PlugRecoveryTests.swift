@@ -112,8 +112,8 @@ struct PlugRecoveryTests {
         missed.withLock { $0 = engine.lastIndex + 1 ..< .max }
         try await plugs.append(6...9)
         missed.withLock { $0 = $0.lowerBound..<engine.lastIndex + 1 }
-        // Members report only their newest digest. If they request one in a session whose opening the third has missed,
-        // it has none to compare until the next write, so request another.
+        // The other members request digests too, and report only their newest. The third member ignores such a request
+        // if it has missed the opening of its session, so repeat our request until its digest is the newest.
         var requested: UInt64?
         try await until {
             third.replica.stateMachine.failure != nil

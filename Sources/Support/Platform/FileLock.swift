@@ -72,8 +72,8 @@ package final class FileLock: Sendable {
 /// registering it. The child then closes all registered descriptors.
 enum ForkTable {
     private static let descriptors: Lock<Set<CInt>> = {
-        // The child of a fork must not allocate memory, so its handler empties the set in place. A number that stayed
-        // there could belong to another file at the child's next fork.
+        // The child's handler also empties the set, in place because it must not allocate memory. Otherwise the child
+        // would reuse these descriptor numbers for its own files, and its next fork would close them.
         _ = pthread_atfork(
             { descriptors.hold() },
             { descriptors.release() },
