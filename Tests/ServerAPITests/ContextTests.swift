@@ -75,7 +75,7 @@ import Testing
         await node.backend.close()
     }
 
-    @Test("a change of outdated settings is refused, and an older log gets it without that condition")
+    @Test("a change of outdated settings is refused")
     func outdatedSettings() async throws {
         let node = try await LocalAPI()
         let change = FailoverCommand.setLimits("eu", QueueLimits(entriesMax: 2))
@@ -83,7 +83,6 @@ import Testing
         await #expect(throws: HoldfastError.self) { try await node.target.perform(guarded, adding: []) }
         #expect(try await node.target.store.statistics(of: "eu").limits == .unlimited)
         #expect(try FailoverCommand.decode(kind: 60, guarded.encoded()) == guarded)
-        #expect(try guarded.adapted(to: FailoverCommand.versionMin) == change)
         await node.backend.close()
     }
 

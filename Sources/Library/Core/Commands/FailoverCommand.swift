@@ -187,9 +187,9 @@ package enum FailoverCommand: Sendable, Hashable {
 
 extension FailoverCommand {
     /// The newest command version that this build can execute, to which the leader raises the log.
-    package static let versionMax: UInt32 = 12
+    package static let versionMax: UInt32 = 13
     /// The oldest command version in which this build proposes, which is the newest one of the previous release.
-    package static let versionMin: UInt32 = 11
+    package static let versionMin: UInt32 = 12
 
     /// From this version on, an append compares a repeated write with the queued write of the same identity.
     static let comparingVersion: UInt32 = 2
@@ -222,29 +222,4 @@ extension FailoverCommand {
     /// From this version on, the store records the boundaries of appends, what the regions have responded, the queue
     /// position at which a marked region lacks writes, and hashes of writes that expose a reused identity.
     package static let deliveryVersion: UInt32 = 12
-
-    /// The command without what a log of `version` cannot carry; nil if nothing is left of it.
-    ///
-    /// - Throws: `illegalTransition` for a setting that such a log cannot store.
-    package func adapted(to version: UInt32) throws(HoldfastError) -> Self? {
-        guard version < Self.deliveryVersion else { return self }
-        switch self {
-        case .withContext(let command, var context):
-            context.ifSettings = nil
-            return try command.adapted(to: version)?.with(context)
-        case .acknowledge(let region, let through, var batch, let epoch):
-            batch?.report = nil
-            return .acknowledge(region, through: through, batch: batch, ifEpoch: epoch)
-        case .recordFailure, .identifyOutbox, .recordEpochSeen: return nil
-        case .clearResync(let region, _): return .clearResync(region)
-        case .recordMissingWrite(let region, _): return .markResync(region)
-        case .setReplaySettings(_, let settings) where settings.receipts != .auto:
-            throw HoldfastError(
-                code: .illegalTransition,
-                message: "The setting 'receipts' needs this release on all members. Nothing was changed. Complete the "
-                    + "upgrade first."
-            )
-        default: return self
-        }
-    }
 }
