@@ -19,6 +19,7 @@ public struct HoldfastError: Error, Sendable, Hashable {
             case damaged, ioFailed, malformedRequest
             case sessionExpired, overloaded, outcomeUnknown, clockStep, notConfigured, partMissing
             case notLeader, logUnavailable, logWentBack, logConflict, unknownCommand, digestMismatch, needsSnapshot
+            case orderUnknown
         }
         private let wrapped: Wrapped
         private init(_ wrapped: Wrapped) { self.wrapped = wrapped }
@@ -222,6 +223,10 @@ public struct HoldfastError: Error, Sendable, Hashable {
         ///
         /// The replica has stopped. A snapshot of another member repairs it.
         public static var needsSnapshot: Self { Self(.needsSnapshot) }
+        /// An old write might overwrite one that has arrived during the command.
+        ///
+        /// That part of the command changed nothing. The library reports this as `illegalTransition`.
+        package static var orderUnknown: Self { Self(.orderUnknown) }
 
         /// The code with this name; nil for an unknown name.
         package init?(name: String) {

@@ -14,7 +14,7 @@ package enum OrderPolicy: Sendable {
 extension OrderFindings {
     /// The error code of a refusal, which is the same in the tool, on the socket and over HTTP.
     package var code: String { replaced.isEmpty ? Self.unknownCode : "replaced" }
-    package static let unknownCode = "orderUnknown"
+    package static let unknownCode = HoldfastError.Code.orderUnknown.description
     /// The positions that a refusal with ``code`` is about.
     package var positions: [UInt64] { replaced.isEmpty ? undecided : replaced }
 

@@ -280,7 +280,7 @@ extension HoldfastError {
         switch code {
         case .unknownRegion, .noSecondaryAvailable, .illegalTransition, .replayPending, .needsResync, .staleEpoch,
             .invalidConfiguration, .tooLarge, .identityBelowFloor, .identityConflict, .positionOutOfRange, .staleToken,
-            .notConfigured:
+            .notConfigured, .orderUnknown:
             true
         // An error that names no limit counts as local, because stopping is safe and diverging is not.
         case .full: limit?.isDeterministic ?? false

@@ -11,6 +11,7 @@ extension StoreTransaction {
     /// Queues writes that have been in a queue before, and records that, together with the receipt of a move.
     package mutating func append(_ call: AppendCall, as requeue: Requeue) throws(HoldfastError) -> [AppendReceipt] {
         if let receipt = requeue.receipt { for region in call.regions { try checkQueue(receipt.queue, of: region) } }
+        for check in requeue.checks { try complete(check, isRetry: false) { call.keys } }
         let results = try append(call)
         for (region, result) in zip(call.regions, results) {
             var known = requeue.provenances.makeIterator()
