@@ -103,6 +103,14 @@ import Testing
         try await simulate("--scenario delivery --members 3 --rounds \(setup == "local" ? 4 : 1) --setup \(setup)")
     }
 
+    @Test(
+        "no retry puts an old value last, and a full disk drains beside dead letters",
+        arguments: ["local"] + Rounds.quarter(["log", "plug"])
+    )
+    func deadLetters(setup: String) async throws {
+        try await simulate("--scenario deadLetters --members 3 --rounds \(setup == "local" ? 4 : 1) --setup \(setup)")
+    }
+
     @Test("a region that was cut off gets its writes later") func cutOff() async throws {
         try await simulate(on: "log --fault cutRegion --victim follower", rounds: 2)
     }

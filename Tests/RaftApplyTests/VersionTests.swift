@@ -115,6 +115,23 @@ import Testing
         await replicas.stopAll()
     }
 
+    @Test("before the raise, keys are held back and letters are retried with the earlier commands")
+    func deadLetters() async throws {
+        let replicas = try await upgradedReplicas(from: versionMin, beside: versionMin)
+        let queue = try await KeyedQueue(ReplicatedController(replicas.replicas[0]).target, .parkKey) {}
+        try await queue.append(["a", "a", "b", "a", "c"])
+        try await queue.park([2])
+        #expect(try await queue.deliver() == [[1, 4, 6]])
+        let outcome = try await GuardedRetry("eu", .all, .refuse).run(queue.target.store) {
+            (command) async throws(HoldfastError) in
+            try? await queue.append(["d"])
+            return try await queue.target.perform(command, adding: [])
+        }
+        guard case .done(let result) = outcome else { throw FailoverOutcome.wrong }
+        #expect(result.retried == 3 && result.warning != nil && versions(replicas) == [versionMin])
+        await replicas.stopAll()
+    }
+
     @Test("an operator can pass over an absent member, but not over a running one") func request() async throws {
         let replicas = try await upgradedReplicas(from: versionMin, beside: versionMin)
         let controller = ReplicatedController(replicas.replicas[0])

@@ -34,7 +34,7 @@ package struct DeliveryRecord: Sendable, Hashable {
     /// How often `clear-resync` has forgotten ``confirmed``, which invalidates the responses that were under way.
     package var resyncs: UInt32 = 0
     package var receipts: Receipts?
-    /// The last position that has left the queue while its dead letters did not hold back their keys.
+    /// The last position that may have reached the region with the key of an earlier dead letter.
     ///
     /// It is nil if an earlier release has made the dead letters, so that any position may have left in that way.
     package var overtakenThrough: UInt64?
@@ -140,7 +140,7 @@ package struct DeliveryReport: Sendable, Hashable {
     package var resyncs: UInt32
     /// A hash of the URL; nil if the batch was not sent over HTTP.
     package var address: UInt64?
-    /// The value of ``RegionRow/parkedTotal`` for the dead letters whose keys the batch has left out; nil if none were.
+    /// The ``RegionRow/deadLetterGeneration`` at which the batch has overtaken no dead letter; nil if it may have.
     package var heldBackAt: UInt64?
 
     package init(confirmed: WriteIdentity?, resyncs: UInt32, address: UInt64?, heldBackAt: UInt64?) {

@@ -62,8 +62,11 @@ package struct RegionRow: Sendable, Hashable {
         return gone.reduce(entries, &+) == counters.accepted
     }
 
-    /// The number of entries that were parked and not dropped since, which changes with every new dead letter.
+    /// The number of entries that were parked and not dropped since.
     package var parkedTotal: UInt64 { counters.dead &+ counters.retried }
+
+    /// A count that rises with every new dead letter and never falls, so a queue has no new one while it stays equal.
+    package var deadLetterGeneration: UInt64 { parkedTotal &+ counters.dropped }
 
     /// The maximum length of `pauseReason`, in bytes of UTF-8.
     package static let pauseReasonMax = 1024

@@ -99,6 +99,15 @@ extension ClosedRange<UInt64> {
     }
 }
 
+extension [ClosedRange<UInt64>] {
+    /// Adds a position above all existing ones, extending the last range if it is adjacent or else starting a new
+    /// range.
+    package mutating func extend(by position: UInt64) {
+        guard let last, last.upperBound + 1 == position else { return append(position...position) }
+        self[count - 1] = last.lowerBound...position
+    }
+}
+
 extension [UInt8] {
     /// Appends both ends of a range.
     package mutating func append(range: ClosedRange<UInt64>) {

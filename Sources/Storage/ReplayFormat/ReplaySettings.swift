@@ -6,13 +6,16 @@ private import HoldfastBytes
 public struct ReplaySettings: Sendable, Hashable {
     /// What happens to an entry that its region has refused ``attemptsMax`` times.
     ///
-    /// Except under ``park``, every dead letter holds back its key: later entries with that key become dead letters too.
+    /// The policy also applies to the dead letters that an operator makes. Only under ``parkKey`` does a dead letter hold
+    /// back its key.
     public enum Exhaustion: UInt8, Sendable, Hashable, CaseIterable {
         /// Replay to the region is paused and the reason is recorded; nothing is skipped.
         case halt = 0
-        /// The entry becomes a dead letter, and later entries of its key overtake it, so that its retry needs `force`.
+        /// The entry becomes a dead letter. Once a later entry of its key has overtaken it, its retry needs `force`.
         case park = 1
         /// The entry and every later entry with the same key become dead letters, which preserves per-key order.
+        ///
+        /// An empty key holds nothing back. The replay waits while the dead letters alone exceed a limit.
         case parkKey = 2
 
         /// The name that the tool uses.
@@ -23,7 +26,7 @@ public struct ReplaySettings: Sendable, Hashable {
             case .parkKey: "parkKey"
             }
         }
-        package var holdsBackKeys: Bool { self != .park }
+        package var holdsBackKeys: Bool { self == .parkKey }
         /// Parses a policy from its ``name``; nil if the name is unknown.
         public init?(name: String) {
             guard let policy = Self.allCases.first(where: { $0.name == name }) else { return nil }

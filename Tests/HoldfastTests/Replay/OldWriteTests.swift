@@ -10,7 +10,7 @@ import Testing
         var description: String { "card 4111" }
     }
 
-    enum Consumer: CaseIterable { case replay, replayUnderPark, pull, drain }
+    enum Consumer: CaseIterable { case replay, replayUnderParkKey, pull, drain }
 
     private let directory: TemporaryDirectory
     private let log = LogLines()
@@ -55,16 +55,17 @@ import Testing
         #expect(await code { try await controller.retryDeadLetters("eu") } == .illegalTransition)
         let received = Received()
         switch consumer {
-        case .replay: try await deliver(to: received)
-        case .replayUnderPark:
-            try await controller.setReplaySettings(ReplaySettings(exhaustion: .park), for: "eu")
+        case .replayUnderParkKey:
+            try await controller.setReplaySettings(ReplaySettings(exhaustion: .parkKey), for: "eu")
+            try await deliver(to: received)
+        case .replay:
             try await deliver(to: received)
             // The store remembers the past, whatever the policy is now.
             try await controller.setReplaySettings(ReplaySettings(exhaustion: .parkKey), for: "eu")
         case .pull: for try await batch in controller.batches(for: "eu") { try await batch.acknowledge() }
         case .drain: _ = try await controller.drain("eu")
         }
-        if consumer == .replay {
+        if consumer == .replayUnderParkKey {
             #expect(try await controller.retryDeadLetters("eu") == 2)
             try await deliver(to: received)
             #expect(received.all.map(\.write.valueText) == ["other", "old", "new"])

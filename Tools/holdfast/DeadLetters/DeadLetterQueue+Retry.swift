@@ -15,11 +15,11 @@ extension DeadLetterQueue {
                   --drop-replaced   if a write replaces the whole value of its key
                   --force           if every write counts, or the receiver compares times
 
-                The same happens if it is unknown which of two writes is newer, or if later writes have left the queue \
-                while the dead letter did not hold back its key. --drop-replaced leaves such dead letters where they \
-                are, retries the others, and exits with 1.
+                The same happens if it is unknown which of two writes is newer, or if a later write may have overtaken \
+                the dead letter. --drop-replaced leaves such dead letters where they are, retries the others, and \
+                exits with 1. If a write of a selected key arrives during the command, the command stops there.
 
-                Except under 'park', all dead letters of a key must be retried together, because a write is \
+                Under 'parkKey', all dead letters of a key must be retried together, because a write is \
                 parked again as long as its key has another dead letter. A selection that includes only some of them \
                 is refused with exit code 1. If later writes of the key are still queued, park them first to keep the \
                 order.

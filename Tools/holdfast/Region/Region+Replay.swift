@@ -23,8 +23,8 @@ extension Region {
                 the store, and apply to 'holdfast replay' and to every service that delivers from it.
 
                 Once the region has refused an entry --attempts-max times, the --exhausted policy applies: 'halt' \
-                pauses the replay, and 'parkKey' makes the entry a dead letter. Later writes with the key of a dead \
-                letter become dead letters too, except under 'park', which lets them overtake it.
+                pauses the replay, and 'park' and 'parkKey' make the entry a dead letter. Under 'parkKey', later \
+                writes with the key of a dead letter become dead letters too; otherwise they overtake it.
 
                 Examples:
                   holdfast region replay ./store --region eu-west-1

@@ -43,7 +43,7 @@ struct MovePlan {
     private var isTargetRestored = false
     /// The number of writes that the target has accepted from this source, in earlier moves or in another way.
     private var ownAccepted: UInt64 = 0
-    /// Whether the move would add any write to the target.
+    /// Whether the move would add any write with a key to the target.
     private var addsWrites = false
     /// Whether the move carries the source's resync mark to the target.
     private(set) var hasSourceLostWrites = false
@@ -181,7 +181,7 @@ struct MovePlan {
             return true
         }
         try there.eachDeadLetter(target.region) { letter in
-            // The ages do not cover a write that has arrived since, but the move then warns of another writer.
+            // The ages do not cover a write that has arrived since, but the move compares that later.
             guard letter.position < target.end else { return false }
             recordHeldWrite(letter.write, ages.age(of: letter.entry))
             return true
@@ -194,15 +194,16 @@ struct MovePlan {
         order.noteTarget(write, age)
     }
 
-    /// The keys of the source's dead letters, if either queue lets no write overtake a dead letter.
-    private func parkedKeys() throws -> Set<[UInt8]> {
+    /// The position of the source's first dead letter of each key, if either queue lets no write overtake a dead letter.
+    private func parkedKeys() throws -> [[UInt8]: UInt64] {
         let policies = try [(here, source), (there, target)].map { reader, queue in
             try reader.withSnapshot { (view) throws(HoldfastError) in try view.replaySettings(queue.region).exhaustion }
         }
-        var keys: Set<[UInt8]> = []
+        var keys: [[UInt8]: UInt64] = [:]
         guard policies.contains(where: \.holdsBackKeys) else { return keys }
         try here.eachDeadLetter(source.region) { letter in
-            if !letter.isLateWrite { keys.insert(letter.write.key) }
+            let key = letter.write.key
+            if !letter.isLateWrite, !key.isEmpty, keys[key] == nil { keys[key] = letter.position }
             return true
         }
         return keys
@@ -217,7 +218,7 @@ struct MovePlan {
         try scan.forEach(in: source, EntrySelection(to: through)) { entry in
             let (position, key, bytes) = (entry.position, entry.write.key, entry.write.rawBytes)
             let identity = identities.write(of: entry).identity
-            let (isNew, isParked) = (!seen.contains(identity), parkedKeys.contains(key))
+            let (isNew, isParked) = (!seen.contains(identity), parkedKeys[key] ?? .max < position)
             let answer =
                 isParked ? .older : findings.add(isNew ? order.order(to: entry) : .older, for: key, at: position)
             guard policy != .dropReplaced || answer != .newer else {
@@ -234,6 +235,7 @@ struct MovePlan {
             tally.add(bytes)
             if isNew {
                 added.add(bytes)
+                if !key.isEmpty { addsWrites = true }
                 if !window.admit(identity), !held.contains(identity) { forgotten.add(position, rawBytes: bytes) }
             } else if !held.contains(identity), position > received || undelivered?.reason(of: identity) != nil {
                 accepted.add(position, rawBytes: bytes)
@@ -241,7 +243,6 @@ struct MovePlan {
             return true
         }
         try scan.checkDamage(others: "unchanged")
-        addsWrites = added.entries > 0
         try checkRoom(for: added)
     }
 

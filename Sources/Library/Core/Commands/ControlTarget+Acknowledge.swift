@@ -11,11 +11,13 @@ extension ControlTarget {
     ///
     /// `last`: The identity of the write that the client read at that position; nil if the client does not say.
     /// `batch`: The batch that the client has read, which names its queue.
+    /// `puts`: The maximum sizes of the dead letters that the batch's held-back entries become.
     package func acknowledge(
         _ region: RegionID,
         through position: UInt64,
         last: WriteIdentity?,
         of batch: SentBatch? = nil,
+        adding puts: [Int] = [],
         ifEpoch: UInt64?
     ) async throws(HoldfastError) -> FailoverOutcome {
         var batch = batch
@@ -29,7 +31,7 @@ extension ControlTarget {
             // The queue's number makes the command fail if the queue is replaced after the check.
             batch = batch ?? row.map { SentBatch(queue: $0.number, entries: 0, goneBefore: 0) }
         }
-        return try await perform(.acknowledge(region, through: position, batch: batch, ifEpoch: ifEpoch), adding: [])
+        return try await perform(.acknowledge(region, through: position, batch: batch, ifEpoch: ifEpoch), adding: puts)
     }
 
     /// Throws if `position` holds another write than `last`; returns nil if the queue has no such position yet.

@@ -12,8 +12,16 @@ extension ControlTarget {
             return try await perform(.retryDead(region, selection, below: .max), adding: []).processed.count
         }
         if isReplica { _ = try await linearizableMachine() }
-        let outcome = try await GuardedRetry(region, selection, .refuse).run(store) {
-            (command) async throws(HoldfastError) in try await perform(command, adding: [])
+        let outcome: GuardedRetry.Outcome
+        do throws(HoldfastError) {
+            outcome = try await GuardedRetry(region, selection, .refuse).run(store) {
+                (command) async throws(HoldfastError) in try await perform(command, adding: [])
+            }
+        } catch {
+            // The library has one code for every refusal because of the order.
+            var error = error
+            if error.code == .orderUnknown { (error.code, error.attempted) = (.illegalTransition, "retryDeadLetters") }
+            throw error
         }
         switch outcome {
         case .done(let result):

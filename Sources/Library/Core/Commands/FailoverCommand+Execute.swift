@@ -17,6 +17,7 @@ extension FailoverCommand {
         now: Timestamp,
         version: UInt32 = versionMax
     ) throws(HoldfastError) -> FailoverOutcome {
+        transaction.hasParkingRules = version >= Self.parkingVersion
         transaction.hasDeliveryRules = version >= Self.deliveryVersion
         if case .configure(let new, let limits, let force, let ifEpoch) = self {
             return try Self.configure(
@@ -56,6 +57,8 @@ extension FailoverCommand {
         case .recordMissingWrite(let region, let resyncs):
             return .events(try transaction.recordMissingWrite(in: region, resyncs: resyncs, now: now))
         case .recordFailure(let region, let failure): try transaction.record(failure, of: region)
+        case .recordOvertaking(let region, let place):
+            try transaction.recordOvertaking(through: place.position, of: region, queue: place.queue)
         case .identifyOutbox(let region, let outbox):
             if let events = try transaction.record(outbox, of: region, now: now) { return .events(events) }
         case .recordEpochSeen(let epoch): return .events(try transaction.recordEpochSeen(epoch, now: now))
@@ -95,6 +98,9 @@ extension FailoverCommand {
         case .retryDead(let region, let selection, let end):
             let processed = try transaction.retryDead(region, selection, below: end, now: now)
             return .count(processed.count, isLast: processed.isLast)
+        case .retryChecked(let selection, let check):
+            let processed = try transaction.retryDead(check.region, selection, below: .max, checked: check, now: now)
+            return .appended(processed.receipt.map { [$0] } ?? [])
         case .dropDead(let region, let selection, let end):
             let processed = try transaction.dropDead(region, selection, below: end, now: now)
             return .count(processed.count, isLast: processed.isLast)

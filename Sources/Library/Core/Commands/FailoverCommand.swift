@@ -58,6 +58,11 @@ package enum FailoverCommand: Sendable, Hashable {
     case setReplaySettings(RegionID, ReplaySettings)
     case park(RegionID, ParkedEntries)
     case retryDead(RegionID, DeadLetterSelection, below: UInt64)
+    /// Retries as many of the dead letters as fit into one transaction, unless a write of their keys has arrived since
+    /// the check.
+    ///
+    /// The outcome is that of an append, without a receipt if none of them is left.
+    case retryChecked(DeadLetterSelection, OrderCheck)
     case dropDead(RegionID, DeadLetterSelection, below: UInt64)
     /// Persists how often the region has rejected the entry at a position, if that entry is still at the head of the
     /// queue.
@@ -82,6 +87,8 @@ package enum FailoverCommand: Sendable, Hashable {
     case recordMissingWrite(RegionID, resyncs: UInt32)
     /// Stores why a region has not taken the entry at the head of its queue.
     case recordFailure(RegionID, DeliveryRecord.Failure)
+    /// Records that the entries up to a position are about to be sent, although one has the key of an earlier dead letter.
+    case recordOvertaking(RegionID, through: QueuePlace)
     /// Wraps a command with preconditions that are checked in its transaction.
     indirect case withContext(FailoverCommand, Context)
 
@@ -125,6 +132,15 @@ package enum FailoverCommand: Sendable, Hashable {
     package var parts: (command: Self, context: Context) {
         guard case .withContext(let command, let context) = self else { return (self, Context()) }
         return (command, context)
+    }
+
+    /// Whether the command is one with which a replay makes dead letters.
+    package var parksEntries: Bool {
+        switch parts.command {
+        case .park: true
+        case .acknowledge(_, _, let batch?, _): !batch.heldBack.isEmpty
+        default: false
+        }
     }
 
     /// Records in the command who requested it and why, if it can change the acting primary.
@@ -222,4 +238,17 @@ extension FailoverCommand {
     /// From this version on, the store records the boundaries of appends, what the regions have responded, the queue
     /// position at which a marked region lacks writes, and hashes of writes that expose a reused identity.
     package static let deliveryVersion: UInt32 = 12
+    /// From this version on, an acknowledgement can park entries, a transaction can complete an ``OrderCheck``, a discard
+    /// does not hide a new dead letter, and a retry under `parkKey` may exceed the limits.
+    package static let parkingVersion: UInt32 = 13
+
+    /// The oldest command version whose members can all decode this command.
+    package var requiredVersion: UInt32 {
+        switch parts.command {
+        case .retryChecked, .recordOvertaking: Self.parkingVersion
+        case .acknowledge(_, _, let batch?, _) where !batch.heldBack.isEmpty: Self.parkingVersion
+        case .appendRequeued(_, _, let requeue) where !requeue.checks.isEmpty: Self.parkingVersion
+        default: 0
+        }
+    }
 }

@@ -98,6 +98,8 @@ package final class ControlSession: Sendable {
     private func perform(_ command: FailoverCommand, _ fields: JSONFields, _ target: any ControlTarget) async throws
         -> FailoverOutcome
     {
+        let rowBytes: [UInt32] = try fields.optional("rowBytes") ?? []
+        let puts = rowBytes.map { min(Int($0), 2 * OutstandingWrite.valueSizeMax) }
         switch command {
         case .acknowledge(let region, let through, let batch, let epoch):
             let text: String? = try fields.optional("identity")
@@ -105,7 +107,14 @@ package final class ControlSession: Sendable {
             guard last != nil || text == nil else {
                 throw JSONError("Give 'identity' as ORIGIN/INCARNATION/SEQUENCE, such as us/1/256.")
             }
-            return try await target.acknowledge(region, through: through, last: last, of: batch, ifEpoch: epoch)
+            return try await target.acknowledge(
+                region,
+                through: through,
+                last: last,
+                of: batch,
+                adding: puts,
+                ifEpoch: epoch
+            )
         // This command contains the expected epoch itself.
         case .readmit: return try await target.perform(command, adding: [])
         case .setLease: try target.checkIsController()
@@ -113,8 +122,6 @@ package final class ControlSession: Sendable {
             throw JSONError("it has both \"force\" and \"dropReplaced\"")
         default: break
         }
-        let rowBytes: [UInt32] = try fields.optional("rowBytes") ?? []
-        let puts = rowBytes.map { min(Int($0), 2 * OutstandingWrite.valueSizeMax) }
         return try await target.perform(command, if: try fields.context(), adding: puts)
     }
 

@@ -39,15 +39,19 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
         package var rowDifference: String?
         /// What is wrong with the region's database, as the rest of a sentence that begins with "Its database".
         package var databaseFinding: String?
-        /// A sentence that says that the dead letters exceed a limit; nil if they do not.
+        /// Says that the dead letters exceed a limit, or that the disk has no room for more; nil if neither holds.
         package var deadLetterSpace: String?
+        /// Whether the replay waits for room for another dead letter.
+        package var waitsToPark = false
 
         /// A short description of each of the region's problems.
         public var concerns: [String] {
             problems.map { problem in
                 switch problem {
                 case .needsResync: "needs a resynchronisation"
-                case .deadLetters: "\(deadLetters) dead letters"
+                case .deadLetters:
+                    "\(deadLetters) dead letters"
+                        + (waitsToPark ? "; the replay waits for room to park more, so retry or drop them" : "")
                 case .paused: pauseReason.isEmpty ? "paused" : "paused: \(pauseReason)"
                 case .nearLimit: limitUse ?? 0 >= 1 ? "at its limit" : "above 80 % of its limit"
                 case .silent: state.rawValue
@@ -224,6 +228,11 @@ extension Health {
             let replay = target.consumers.status(of: region.region)
             if replay?.failures ?? 0 > 0 { regions[index].isFailing = true }
             regions[index].blockedMilliseconds = replay?.blockedMilliseconds
+            if let error = replay?.storeError, error.isNoRoomToPark {
+                regions[index].waitsToPark = true
+                regions[index].isFailing = regions[index].isFailing || region.deadLetters == 0
+                regions[index].deadLetterSpace = error.message
+            }
             guard let status = try? machine.status(of: region.region) else { continue }
             gauges.report(status, rowsDiffer: hasWAL ? region.rowDifference != nil : nil)
         }

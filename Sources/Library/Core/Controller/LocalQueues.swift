@@ -81,6 +81,11 @@ extension LocalQueues: ControlTarget {
         case .response(let region): return .events(try await controller.recordResponse(from: region))
         case .retryDead(let region, let selection, _):
             return .count(try await controller.retryDeadLetters(region, selection, context), isLast: true)
+        case .retryChecked(let selection, let check):
+            let processed = try await store.retryDead(check.region, selection, below: .max, checked: check, now: now) {
+                (transaction) throws(HoldfastError) in try transaction.check(context)
+            }
+            return .appended(processed.receipt.map { [$0] } ?? [])
         case .dropDead(let region, let selection, _):
             return .count(try await controller.dropDeadLetters(region, selection, context), isLast: true)
         case .remove(let step):

@@ -243,9 +243,13 @@ extension RegionFailoverController {
         // A change of threads would take longer than the acknowledgement of an ordinary batch.
         let isShort =
             if case .acknowledge(_, _, let batch?, _) = command { (1...1024).contains(batch.entries) } else { false }
-        let outcome = try await store.transact(adding: puts, isShort: isShort) { (transaction) throws(HoldfastError) in
+        @Sendable func execute(_ transaction: inout StoreTransaction) throws(HoldfastError) -> FailoverOutcome {
             try command.execute(in: &transaction, now: clock.now)
         }
+        let outcome =
+            command.parksEntries
+            ? try await store.transact(parking: puts, execute)
+            : try await store.transact(adding: puts, isShort: isShort, execute)
         if primaryChanges.record(outcome, by: requester) { leases.promotions.wakeAll() }
         return outcome
     }

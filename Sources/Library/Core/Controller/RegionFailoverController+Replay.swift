@@ -46,9 +46,9 @@ extension RegionFailoverController {
     /// and the others are still dead letters.
     ///
     /// Without `force`, the call fails if an old value could overwrite a newer one: if a key has a later write in the
-    /// queue, or if entries have left the queue while the dead letter did not hold back its key.
+    /// queue or gets one during the call, or if a write may have overtaken the dead letter.
     ///
-    /// Except under the policy `park`, a running replay parks a key's writes again as long as that key has any dead
+    /// Under the policy `parkKey`, a running replay parks a key's writes again as long as that key has any dead
     /// letter left. Pause the replay first if a key has more dead letters than one transaction moves.
     ///
     /// ```swift

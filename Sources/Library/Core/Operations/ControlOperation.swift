@@ -69,7 +69,7 @@ package struct ControlOperation: Sendable {
         "health": Self(.read, []),
         "lead": Self(.read, ["after", "waitMs"]),
         "sync": Self(.read, ["region", "point", "sender", "waitMs"]),
-        "append": Self(.write, ["regions", "except", "commutes", "epoch", "waitMs", "moved", "requeued"]),
+        "append": Self(.write, ["regions", "except", "commutes", "epoch", "waitMs", "moved", "requeued", "checked"]),
         "ack": Self(
             .write,
             [
@@ -78,14 +78,19 @@ package struct ControlOperation: Sendable {
                     "identity",
                     .text,
                     "ORIGIN/INCARNATION/SEQUENCE of the write that was read there. The request fails if it differs."
-                ), .epoch,
+                ), .epoch, "heldBack", "rowBytes",
             ],
             summary: "Removes the entries that the region has received."
         ) { request, _ in
-            .acknowledge(
+            var batch = try request.optional("batch", JSONFields.self).map(SentBatch.init)
+            if let pairs: [[UInt64]] = try request.optional("heldBack") {
+                guard batch?.report != nil else { throw JSONError("\"heldBack\" needs the \"batch\" of a replay") }
+                batch?.heldBack = try pairs.map(ClosedRange.init(pair:))
+            }
+            return .acknowledge(
                 try request.region(),
                 through: try request.required("through"),
-                batch: try request.optional("batch", JSONFields.self).map(SentBatch.init),
+                batch: batch,
                 ifEpoch: try request.optional("epoch")
             )
         },
@@ -225,8 +230,14 @@ package struct ControlOperation: Sendable {
         "set-replay": Self(.operate, ["epoch"] + fields(ReplaySettings.names)) { request, _ in
             .setReplaySettings(try request.region(), try ReplaySettings(request))
         },
-        "retry-dead": Self(.operate, selection + ["force", "dropReplaced"]) { request, _ in
-            .retryDead(try request.region(), try DeadLetterSelection(request), below: .max)
+        "retry-dead": Self(.operate, selection + ["force", "dropReplaced", "checked"]) { request, _ in
+            let (region, selection) = (try request.region(), try DeadLetterSelection(request))
+            guard let fields: JSONFields = try request.optional("checked") else {
+                return .retryDead(region, selection, below: .max)
+            }
+            let check = try OrderCheck(fields)
+            guard check.region == region else { throw JSONError("\"checked\" names another region") }
+            return .retryChecked(selection, check)
         },
         "drop-dead": Self(.operate, selection) { request, _ in
             .dropDead(try request.region(), try DeadLetterSelection(request), below: .max)
@@ -262,6 +273,9 @@ package struct ControlOperation: Sendable {
         },
         "take": Self(nil, ["region", "queue", "through"]) { request, _ in
             .take(try request.region(), through: try request.queuePlace("through"))
+        },
+        "overtake": Self(nil, ["region", "queue", "through"]) { request, _ in
+            .recordOvertaking(try request.region(), through: try request.queuePlace("through"))
         },
         "set-attempts": Self(nil, ["region", "queue", "position", "attempts"]) { request, _ in
             .setAttempts(try request.region(), at: try request.queuePlace("position"), try request.required("attempts"))
@@ -329,9 +343,17 @@ extension ControlMessage {
                 ["region": region, "position": failure.position, "atMs": failure.at, "text": failure.text]
             )
         case .acknowledge(let region, let through, let batch, let epoch):
-            self.init("ack", ["region": region, "through": through, "batch": batch?.jsonFields, "epoch": epoch])
+            // A service that does not know `heldBack` must refuse the request, so that field is not a part of `batch`.
+            let heldBack = batch?.heldBack.map(\.pair) ?? []
+            let members: JSONFields = [
+                "region": region, "through": through, "batch": batch?.jsonFields, "epoch": epoch,
+                "heldBack": heldBack.isEmpty ? nil : heldBack,
+            ]
+            self.init("ack", members)
         case .take(let region, let place):
             self.init("take", ["region": region, "queue": place.queue, "through": place.position])
+        case .recordOvertaking(let region, let place):
+            self.init("overtake", ["region": region, "queue": place.queue, "through": place.position])
         case .dropExcess(let region): self.init("drop-excess", ["region": region])
         case .setLimits(let region, let limits):
             self.init("set-limits", ["region": region] + limits.members)
@@ -350,6 +372,8 @@ extension ControlMessage {
             ]
             self.init("park", members)
         case .retryDead(let region, let selection, _): self.init("retry-dead", selection.jsonFields(region))
+        case .retryChecked(let selection, let check):
+            self.init("retry-dead", selection.jsonFields(check.region) + ["force": true, "checked": check.jsonFields])
         case .dropDead(let region, let selection, _): self.init("drop-dead", selection.jsonFields(region))
         case .remove(let step): self.init("remove", step.jsonFields)
         case .setLease(let milliseconds): self.init("set-lease", ["leaseMs": milliseconds])

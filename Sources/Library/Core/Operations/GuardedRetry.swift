@@ -22,7 +22,7 @@ package struct GuardedRetry: Sendable {
         package var dropped: UInt64?
         /// The positions of the dead letters that stay, because their order is unknown.
         package var undecided: [UInt64] = []
-        /// Says that the region may have newer writes, which were appended during the retry.
+        /// Says that writes were appended during a retry whose order the store could not check yet.
         package var warning: String?
 
         /// The fields of a response, apart from the number of retried dead letters.
@@ -55,7 +55,7 @@ package struct GuardedRetry: Sendable {
         _ store: some StoreReading,
         perform: (FailoverCommand) async throws(HoldfastError) -> FailoverOutcome
     ) async throws(HoldfastError) -> Outcome {
-        let before = try await store.statistics(of: region)
+        let end = try await store.statistics(of: region).nextPosition
         let parksKeys = try await store.replaySettings(for: region).exhaustion.holdsBackKeys
         // Read the selection before it is checked, so that a write that becomes a dead letter meanwhile is left alone.
         var letters: [Group] = []
@@ -63,9 +63,11 @@ package struct GuardedRetry: Sendable {
             if selection.matches(letter.position, letter.write) { letters.append(Group(letter)) }
             return true
         }
-        let others = parksKeys ? try await otherLettersOfKeys(store) : []
-        guard others.isEmpty else { return .refused(.partOfKey(others)) }
+        var watch = policy == .force ? nil : try await store.watchOrder(of: region, isRetry: true)
         let findings = policy == .force ? OrderFindings() : try await store.supersededDeadLetters(of: region, selection)
+        // This follows the scan of the queue, so that it covers the writes that the replay has parked meanwhile.
+        let others = parksKeys ? try await otherLetters(withKeysOf: letters, store) : []
+        guard others.isEmpty else { return .refused(.partOfKey(others)) }
         guard findings.isEmpty || policy == .dropReplaced else {
             guard parksKeys, let key = findings.queuedKey else { return .refused(.order(findings)) }
             return .refused(.queuedBehind(findings, key: key))
@@ -78,11 +80,31 @@ package struct GuardedRetry: Sendable {
         var result = Result(dropped: policy == .dropReplaced ? 0 : nil, undecided: letters.filter(stays).map(\.first))
         letters.removeAll(where: stays)
         func warning() async -> String? {
-            guard policy != .force, result.retried > 0 else { return nil }
-            let end = (try? await store.statistics(of: region).nextPosition) ?? .max
-            guard end > before.nextPosition + result.retried else { return nil }
+            guard policy != .force, watch == nil, result.retried > 0,
+                (try? await store.statistics(of: region).nextPosition) ?? .max > end + result.retried
+            else { return nil }
             return "Newer writes were appended during the retry. If any had the same key as a retried dead letter, the "
                 + "older value will overwrite it in '\(region)', unless the receiver compares times or clocks."
+        }
+        func retry(_ positions: Set<UInt64>, keys: [UInt64]) async throws(HoldfastError) {
+            var left = positions.count
+            // One command has one transaction, which may not take all of them.
+            while left > 0, let check = try await watch?.check(keys, in: store) {
+                do throws(HoldfastError) {
+                    let outcome = try await perform(.retryChecked(.positions(positions), check))
+                    guard case .appended(let receipts) = outcome else { throw FailoverOutcome.wrong }
+                    guard let receipt = receipts.first else { return }
+                    watch?.record(receipt.positions)
+                    result.retried += UInt64(receipt.accepted)
+                    left -= receipt.accepted
+                } catch {
+                    // Until an upgrade is complete, the store cannot check the order, and the result has a warning.
+                    guard error.code == .unknownCommand else { throw error }
+                    watch = nil
+                }
+            }
+            guard left > 0 else { return }
+            result.retried += try await perform(.retryDead(region, .positions(positions), below: .max)).processed.count
         }
         do throws(HoldfastError) {
             for part in replaced.isEmpty ? [] : DeadLetterSelection.positions(replaced).parts {
@@ -90,9 +112,9 @@ package struct GuardedRetry: Sendable {
                 result.dropped? += count
             }
             try await Self.retry(parksKeys ? Group.groupedByKey(letters) : letters) {
-                (positions) async throws(HoldfastError) in
-                for part in DeadLetterSelection.positions(positions).parts {
-                    result.retried += try await perform(.retryDead(region, part, below: .max)).processed.count
+                (groups) async throws(HoldfastError) in
+                for case .positions(let part) in DeadLetterSelection.positions(Set(groups.flatMap(\.positions))).parts {
+                    try await retry(part, keys: groups.map(\.keyHash))
                 }
             }
             result.warning = await warning()
@@ -114,7 +136,9 @@ package struct GuardedRetry: Sendable {
     /// Dead letters of one key that must be retried together, without their keys and values.
     private struct Group {
         /// Stands for the key, to save memory; keys that collide are merely retried or held back together.
-        let keyHash: Int
+        ///
+        /// A dead letter without a key has its position here, so that it belongs with no other.
+        let keyHash: UInt64
         let first: UInt64
         /// The other positions; most groups have none, and then need no allocation for them.
         private var later: [UInt64] = []
@@ -123,14 +147,14 @@ package struct GuardedRetry: Sendable {
         var positions: [UInt64] { [first] + later }
 
         init(_ letter: DeadLetter) {
-            keyHash = letter.write.key.hashValue
+            keyHash = letter.write.key.isEmpty ? letter.position : OrderWatch.hash(letter.write.key)
             first = letter.position
             bytes = letter.write.rawBytes
         }
 
         /// One group for each key, because the replay would park a part of a key's letters again.
         static func groupedByKey(_ letters: [Self]) -> [Self] {
-            var (groups, indexes): ([Self], [Int: Int]) = ([], [:])
+            var (groups, indexes): ([Self], [UInt64: Int]) = ([], [:])
             for letter in letters {
                 if let index = indexes[letter.keyHash] {
                     groups[index].later += letter.positions
@@ -144,17 +168,17 @@ package struct GuardedRetry: Sendable {
         }
     }
 
-    /// Calls `body` with the positions of as many groups as fit, and throws if any did not.
+    /// Calls `body` with as many groups as fit, and throws if any did not.
     ///
     /// A group that does not fit holds back the later ones of its key, but not much smaller ones of other keys.
-    private static func retry(_ groups: [Group], _ body: (Set<UInt64>) async throws(HoldfastError) -> Void)
+    private static func retry(_ groups: [Group], _ body: (ArraySlice<Group>) async throws(HoldfastError) -> Void)
         async throws(HoldfastError)
     {
         var done = 0
         do throws(HoldfastError) {
             while done < groups.count {
                 try await batch(from: groups[done...]).forEachFittingPart { (part) async throws(HoldfastError) in
-                    try await body(Set(part.flatMap(\.positions)))
+                    try await body(part)
                     done += part.count
                 }
             }
@@ -184,15 +208,14 @@ package struct GuardedRetry: Sendable {
         return batch
     }
 
-    private func otherLettersOfKeys(_ store: some StoreReading) async throws(HoldfastError) -> [DeadLetter] {
-        guard case .positions(let positions) = selection else { return [] }
-        var (keys, others): (Set<[UInt8]>, [DeadLetter]) = ([], [])
+    /// The first few dead letters that are not among `letters`, but have one of their keys.
+    private func otherLetters(withKeysOf letters: [Group], _ store: some StoreReading) async throws(HoldfastError)
+        -> [DeadLetter]
+    {
+        let (keys, positions) = (Set(letters.map(\.keyHash)), Set(letters.map(\.first)))
+        var others: [DeadLetter] = []
         try await store.eachDeadLetter(region) { letter in
-            if positions.contains(letter.position) { keys.insert(letter.write.key) }
-            return true
-        }
-        try await store.eachDeadLetter(region) { letter in
-            if keys.contains(letter.write.key), !positions.contains(letter.position), !letter.isLateWrite {
+            if !positions.contains(letter.position), keys.contains(Group(letter).keyHash), !letter.isLateWrite {
                 others.append(letter)
             }
             return others.count < Self.lettersNamed

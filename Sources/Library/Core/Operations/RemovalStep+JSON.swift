@@ -9,36 +9,46 @@ extension RemovalStep {
     static let names = ["action", "region", "queue", "positions", "selected", "target", "reason", "selective"]
 
     var jsonFields: JSONFields {
-        func pair(_ range: ClosedRange<UInt64>) -> [UInt64] { [range.lowerBound, range.upperBound] }
-        return [
+        [
             "action": intent.action.name, "region": intent.region, "queue": intent.queue,
-            "positions": positions.map(pair), "selected": pair(intent.positions), "target": intent.target,
+            "positions": positions.map(\.pair), "selected": intent.positions.pair, "target": intent.target,
             "reason": intent.cause.reason, "selective": isSelective ? true : nil,
         ]
     }
 
     /// Decodes the fields of a `remove` request; `caller` describes the client, for the history.
     init(_ members: JSONFields, by caller: String) throws(JSONError) {
-        func range(_ pair: [UInt64]) throws(JSONError) -> ClosedRange<UInt64> {
-            guard pair.count == 2, pair[0] <= pair[1] else {
-                throw JSONError("a range of positions is not [first, last]")
-            }
-            return pair[0]...pair[1]
-        }
         guard let action = try members.choice("action", by: \Removal.Action.name) else {
             throw JSONError("\"action\" is missing")
         }
-        let positions = try members.required("positions", [[UInt64]].self).map(range)
+        let positions = try members.required("positions", [[UInt64]].self).map(ClosedRange.init(pair:))
         let ends = [positions.first?.lowerBound, positions.last?.upperBound].compactMap(\.self)
         let intent = Removal.Intent(
             action,
             try members.required("region"),
             queue: try members.required("queue"),
-            positions: try range(try members.optional("selected") ?? ends),
+            positions: try ClosedRange(pair: try members.optional("selected") ?? ends),
             target: try members.optional("target") ?? "",
             cause: LeadCause(by: caller, reason: try members.optional("reason") ?? "")
         )
         self.init(intent, positions, isSelective: try members.optional("selective") ?? false)
+    }
+}
+
+extension ClosedRange<UInt64> {
+    var pair: [UInt64] { [lowerBound, upperBound] }
+
+    init(pair: [UInt64]) throws(JSONError) {
+        guard pair.count == 2, pair[0] <= pair[1] else { throw JSONError("a range of positions is not [first, last]") }
+        self = pair[0]...pair[1]
+    }
+}
+
+extension OrderCheck {
+    package var jsonFields: JSONFields { ["region": region, "queue": queue, "through": through] }
+
+    init(_ members: JSONFields) throws(JSONError) {
+        self.init(try members.region(), queue: try members.required("queue"), through: try members.required("through"))
     }
 }
 
@@ -57,12 +67,14 @@ extension Requeue {
         }
     }
 
-    /// Decodes the fields `moved` and `requeued` of an `append` request; nil if it has neither.
+    /// Decodes the fields `moved`, `requeued` and `checked` of an `append` request; nil if it has none of them.
     init?(members: JSONFields) throws(JSONError) {
         let moved = try members.optional("moved", JSONFields.self)
         let requeued = try members.optional("requeued", [JSONFields].self)
-        guard moved != nil || requeued != nil else { return nil }
+        let checked = try members.optional("checked", [JSONFields].self)
+        guard moved != nil || requeued != nil || checked != nil else { return nil }
         self.init()
+        checks = try (checked ?? []).map(OrderCheck.init)
         if let moved {
             receipt = MoveReceipt(
                 queue: try moved.required("queue"),

@@ -130,6 +130,10 @@ final class RegionReplay: Sendable {
                     case .invalidConfiguration where error.field == HoldfastError.walField: return error
                     // The queue or its pause has been replaced: the next step reads the new one.
                     case .staleToken: continue
+                    case .full where error.isNoRoomToPark:
+                        // Release the store, so that an operator can resolve the dead letters, and notice that soon.
+                        _ = recordStoreError(error)
+                        await sleep(Self.pollIntervalMilliseconds)
                     case .unknownRegion:
                         writeAhead?.publish(blockedMilliseconds: nil)
                         await waitForReturn(after: version, isLogged: isAway)
@@ -153,6 +157,14 @@ final class RegionReplay: Sendable {
     func backOff(after error: HoldfastError, _ settings: ReplaySettings) async {
         // The cancellation has caused the error, for example at the end of a leadership, and no retry follows.
         guard !Task.isCancelled else { return }
+        let most = settings.backoffMaxMilliseconds(after: recordStoreError(error))
+        // The jitter must not cancel the wait, or the retry would follow the error immediately.
+        let end = elapsed + max(1, Int64.random(in: 0...most))
+        while !isEnding, end > elapsed { await sleepUntilNextPoll(end - elapsed) }
+    }
+
+    /// Publishes and logs a store error, and returns the number of consecutive ones.
+    private func recordStoreError(_ error: HoldfastError) -> UInt32 {
         let troubles = status.withLock { status in
             status.storeError = error
             status.storeFailures += 1
@@ -166,10 +178,7 @@ final class RegionReplay: Sendable {
                 ["holdfast.failures": "\(troubles)", "holdfast.error": "\(error)"]
             )
         }
-        let most = settings.backoffMaxMilliseconds(after: troubles)
-        // The jitter must not cancel the wait, or the retry would follow the error immediately.
-        let end = elapsed + max(1, Int64.random(in: 0...most))
-        while !isEnding, end > elapsed { await sleepUntilNextPoll(end - elapsed) }
+        return troubles
     }
 
     /// Clears the recorded store error after a successful operation.

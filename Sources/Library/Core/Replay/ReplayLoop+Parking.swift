@@ -1,91 +1,167 @@
+internal import HoldfastPlatform
 private import Logging
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
 
-extension ReplayLoop {
-    /// Moves entries from the head of the queue to the dead letters; returns the number moved, which omits any that had
-    /// already left the queue, and rejected ones that were queued for the primary before its promotion.
-    @discardableResult
-    func park(
-        _ entries: QueueEntries,
-        queue: UInt32,
-        cause: DeadRow.Cause,
-        attempts: UInt32,
-        reason: String,
-        summary: String? = nil
-    ) async throws(HoldfastError) -> UInt64 {
-        guard let first = entries.first, let last = entries.last else { return 0 }
-        let parking = ParkedEntries(
-            queue: queue,
-            positions: first.position...last.position,
-            cause: cause,
-            attempts: attempts,
-            reason: reason
-        )
-        let rowBytes = entries.map { DeadRow.bytesMax(rawBytes: $0.write.rawBytes) }
-        let count = try await queues.commit(.park(region, parking), adding: rowBytes, by: .replay).processed.count
-        if count > 0 {
-            replay.log(.error, "Entries were parked as dead letters", at: first.position, summary ?? reason, count)
-        }
-        return count
-    }
+// How a replay treats the keys of dead letters.
+//
+// Under `parkKey`, no entry overtakes a dead letter of its key: a batch leaves such entries out, and its acknowledgement
+// parks them. Under the other policies they are sent, and the store records that, so that it can refuse the retry of
+// the outdated dead letter.
 
-    /// Makes dead letters of the entries at the head of the queue whose key already has one, except under `park`.
+extension ReplayLoop {
+    /// The most entries that one read, or one window of batches, holds back.
+    static let heldBackMax = 4096
+    private static let heldBackBytesMax = 4 << 20
+
+    /// Applies the policy to the entries of `head` that follow a dead letter, and returns whether the rest can be sent.
     ///
-    /// It returns false if the first entry has no such key. It then truncates `head` before the first entry that has
-    /// one, so that this entry is not sent.
-    func parkEntriesWithParkedKeys(_ head: inout ReplayStore.Head) async throws(HoldfastError) -> Bool {
-        let holdsBackKeys = snapshot.settings.exhaustion.holdsBackKeys
-        guard holdsBackKeys, snapshot.row.counters.dead > 0 else {
-            (parked, heldBackAt) = (nil, holdsBackKeys ? snapshot.row.parkedTotal : nil)
+    /// `isPipelined`: Whether earlier batches are in flight, in which case nothing is committed here.
+    func respectDeadLetters(in head: inout ReplayStore.Head, isPipelined: Bool = false) async throws(HoldfastError)
+        -> Bool
+    {
+        guard snapshot.row.counters.dead > 0 else {
+            parked = nil
+            // An entry that was parked since the snapshot has left a gap.
+            let start = isPipelined ? head.entries.firstPosition : snapshot.row.headPosition
+            guard start + UInt64(head.entries.count) <= head.entries.lastPosition else { return true }
+            return try await replay.snapshot().row.counters.dead == 0
+        }
+        guard snapshot.settings.exhaustion.holdsBackKeys else {
+            return try await recordOvertaking(by: head, isPipelined: isPipelined)
+        }
+        // The keys are read after the entries, or a retried write could be taken for a follower of itself.
+        let keys = try await refreshParkedKeys()
+        // A batch in flight may have left out a write of a key that has been released since.
+        guard !isPipelined || keys.hasSameRemovals(as: snapshot.row) else { return false }
+        let followers = keys.followers(in: head.entries)
+        guard !followers.isEmpty else { return true }
+        guard !followers.contains(head.entries.firstPosition) else {
+            if !isPipelined { try await parkFollowersAtHead() }
             return false
         }
-        let keys = try await parkedKeys()
-        guard !keys.isEmpty else { return false }
-        guard let first = head.entries.first, keys.contains(first.write.key) else {
-            head.entries = head.entries.prefix { !keys.contains($0.write.key) }
-            return false
+        if try await isBisecting ? true : excessOfDeadLetters() != nil {
+            head.entries = head.entries.prefix { !followers.contains($0.position) }
+        } else {
+            head.holdBack(followers, atMost: Self.heldBackMax)
         }
-        // These entries are not sent, so congestion control does not apply: read as many as one transaction handles
-        // well.
-        let all = try await queues.readHead(
-            region,
-            from: nil,
-            entriesMax: Self.followersMax,
-            bytesMax: Self.followersBytesMax
-        )
-        guard all.queue == head.queue, let first = all.entries.first, keys.contains(first.write.key) else {
-            return true
-        }
-        let followers = all.entries.prefix { keys.contains($0.write.key) }
-        let reason = "an earlier write of the key was parked"
-        let count = try await park(followers, queue: all.queue, cause: .key, attempts: 0, reason: reason)
-        // The keys of the new dead letters are already in the cache, so advance its copy of the dead-letter counter,
-        // which avoids a reload.
-        parked?.counters[0] &+= count
-        if rejections?.through == first.position - 1 { rejections?.through += count }
         return true
     }
 
-    private static let followersMax = 4096
-    private static let followersBytesMax = 4 << 20
-
-    /// The keys of the dead letters, which are cached until the queue's counters change.
-    private func parkedKeys() async throws(HoldfastError) -> Set<[UInt8]> {
-        let (region, known) = (region, parked)
-        let (counters, keys) = try await queues.read { (view) throws(HoldfastError) -> ([UInt64], Set<[UInt8]>) in
-            guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
-            let counters = [row.counters.dead, row.counters.retried, row.counters.dropped]
-            if let known, known.counters == counters { return known }
-            var keys: Set<[UInt8]> = []
-            try view.deadLetters(of: region) { (letter) throws(HoldfastError) in
-                if !letter.isLateWrite { keys.insert(letter.write.key) }
-                return true
-            }
-            return (counters, keys)
+    /// Returns whether the store knows of every dead letter that these entries overtake; if not, it tells the store.
+    ///
+    /// The acknowledgement would be too late: the region can apply a batch whose response is lost.
+    private func recordOvertaking(by head: ReplayStore.Head, isPipelined: Bool) async throws(HoldfastError) -> Bool {
+        await refreshParkedKeysIfPossible()
+        guard let parked, let last = parked.followers(in: head.entries).max(),
+            deliveries.overtakenThrough ?? 0 < min(last, parked.lastPosition + 1)
+        else { return true }
+        guard !isPipelined else { return false }
+        do throws(HoldfastError) {
+            let place = FailoverCommand.QueuePlace(queue: head.queue, position: last)
+            try await queues.commit(.recordOvertaking(region, through: place))
+            // Read the entries again, because an operator may have parked and retried them meanwhile.
+            return false
+        } catch {
+            // Until an upgrade is complete, only the acknowledgement records it.
+            guard error.code == .unknownCommand else { throw error }
+            return true
         }
-        (parked, heldBackAt) = ((counters, keys), counters[0] &+ counters[1])
+    }
+
+    /// Parks the entries at the head of the queue for as long as their keys are held back.
+    private func parkFollowersAtHead() async throws(HoldfastError) {
+        try await checkDeadLetterLimits()
+        // These entries are not sent, so congestion control does not apply.
+        let head = try await queues.readHead(
+            region,
+            from: nil,
+            entriesMax: Self.heldBackMax,
+            bytesMax: Self.heldBackBytesMax
+        )
+        let followers = try await refreshParkedKeys().followers(in: head.entries)
+        let entries = Array(head.entries.prefix { followers.contains($0.position) })
+        guard head.queue == snapshot.row.number else { return }
+        _ = try await queues.parkHeldBack(entries, of: region, queue: head.queue)
+        noteHeldBack(entries)
+        replay.clearStoreError()
+    }
+
+    /// Records that these entries have become dead letters because of their keys.
+    func noteHeldBack(_ entries: [QueueEntry]) {
+        guard let first = entries.first else { return }
+        parked?.add(entries)
+        guard heldBackMessages.admit() != nil else { return }
+        let reason = ParkedEntries.heldBackReason
+        replay.log(.error, "Entries were parked as dead letters", at: first.position, reason, UInt64(entries.count))
+    }
+
+    // MARK: The keys
+
+    /// The last of some delivered batches, with what its acknowledgement says about the dead letters for all of them.
+    ///
+    /// They are compared with the present dead letters, because an operator may have changed those meanwhile.
+    func accountingForDeadLetters(_ batches: [ReplayBatch]) async -> ReplayBatch {
+        var last = batches[batches.count - 1]
+        guard snapshot.row.counters.dead > 0 else { return last }
+        await refreshParkedKeysIfPossible()
+        last.heldBackAt = parked?.generation(unlessOvertakenBy: batches.map(\.entries))
+        last.heldBack = batches.flatMap(\.heldBack)
+        return last
+    }
+
+    private func refreshParkedKeys() async throws(HoldfastError) -> ParkedKeys {
+        let (region, known) = (region, parked.take())
+        let keys = try await queues.read { (view) throws(HoldfastError) in
+            try ParkedKeys(view, of: region, known: known)
+        }
+        parked = keys
         return keys
+    }
+
+    /// Without the keys, the entries count as having overtaken the dead letters, so no error must stop the delivery.
+    private func refreshParkedKeysIfPossible() async {
+        let row = snapshot.row
+        // Each drop of an overflowing queue looks like a discard, after which all dead letters are read again.
+        let overflows = row.needsResync && row.limits.overflow == .dropOldest
+        guard !overflows || snapshot.settings.exhaustion.holdsBackKeys else {
+            parked = nil
+            return
+        }
+        _ = try? await refreshParkedKeys()
+    }
+
+    // MARK: Limits
+
+    /// Throws `full` if the replay must not make another dead letter.
+    ///
+    /// This applies only to `parkKey`, under which one busy key could otherwise fill the disk.
+    func checkDeadLetterLimits() async throws(HoldfastError) {
+        guard snapshot.settings.exhaustion.holdsBackKeys, let excess = try await excessOfDeadLetters() else { return }
+        throw .noRoomToPark(in: region, excess)
+    }
+
+    private func excessOfDeadLetters() async throws(HoldfastError) -> String? {
+        try await queues.read { [region] (view) throws(HoldfastError) in try view.excessiveDeadLetters()[region] }
+    }
+}
+
+extension ReplayStore.Head {
+    /// Moves the entries at `positions` to ``heldBack``, and ends the read with an entry that is sent.
+    fileprivate mutating func holdBack(_ positions: Set<UInt64>, atMost most: Int) {
+        var sent: [QueueEntry] = []
+        for entry in entries {
+            guard positions.contains(entry.position) else {
+                sent.append(entry)
+                continue
+            }
+            // Otherwise the rest of this append would join the next one.
+            if !entry.continues, !sent.isEmpty { sent[sent.count - 1].continues = false }
+            heldBack.append(entry)
+            if heldBack.count >= most, sent.last?.continues == false { break }
+        }
+        entries = QueueEntries(sent)
+        heldBack.removeAll { [last = entries.lastPosition] in $0.position > last }
     }
 }

@@ -140,7 +140,7 @@ extension ReplayLoop {
         if done.contains(where: { $0.batch.response?.withLock(\.hasReceipt) == false }) {
             last.batch.response?.withLock { $0.hasReceipt = false }
         }
-        try await acknowledge(last.batch)
+        try await acknowledge(done.map(\.batch))
         for flight in done {
             guard let attempt = flight.result.attempt.withLock({ $0 }) else { continue }
             await recordDelivery(flight.batch, attempt)
@@ -180,17 +180,17 @@ extension ReplayLoop {
         let (row, position) = (recent.snapshot.row, last.batch.through + 1)
         guard !queues.consumers.isInterrupted(region), !isBisecting(at: row), row.number == snapshot.row.number,
             recent.snapshot.settings == snapshot.settings, !row.isPaused, recent.snapshot.allowsPipelining,
-            row.counters.dead == snapshot.row.counters.dead
+            (row.counters.dead == 0) == (snapshot.row.counters.dead == 0),
+            window.flights.reduce(0, { $0 + $1.batch.heldBack.count }) < Self.heldBackMax
         else { return .drain }
         // The appends of another process cause no signal, so poll for them, less often as the queue stays idle.
         let idle = Next.wait(milliseconds: min(RegionReplay.pollIntervalMilliseconds, max(spacing, sinceLast) / 2))
         guard isReused || position < row.nextPosition else { return idle }
         guard var reading = try? await readBatch(from: position, allowance, in: row) else { return .drain }
         guard !reading.head.entries.isEmpty else { return idle }
-        if let keys = parked?.keys, !keys.isEmpty {
-            reading.head.entries = reading.head.entries.prefix { !keys.contains($0.write.key) }
-        }
-        let isContiguous = reading.head.queue == last.batch.queue && reading.head.entries.firstPosition == position
-        return isContiguous ? .send(reading) : .drain
+        guard reading.head.queue == last.batch.queue, reading.head.entries.firstPosition == position,
+            (try? await respectDeadLetters(in: &reading.head, isPipelined: true)) == true
+        else { return .drain }
+        return .send(reading)
     }
 }

@@ -62,22 +62,29 @@ extension ReplayLoop {
             let why = "position \(batch.first) was refused \(counted) times: \(reason.summary)"
             try await queues.commit(.pause(region, reason: why, until: nil))
         case .park, .parkKey:
-            // Pause the replay, if that is due, before parking the entry, so that a crash between the two steps cannot
-            // skip the pause.
-            let resolvedCount = snapshot.row.counters.retried &+ snapshot.row.counters.dropped
-            try await pauseIfAllAreRejected(batch, resolvedCount: resolvedCount, reason: reason.summary)
-            // An entry of the primary's backlog stays queued, and is sent again after the backoff.
-            let count =
-                try await park(
-                    batch.entries,
-                    queue: batch.queue,
-                    cause: .attempts,
-                    attempts: counted,
-                    reason: reason.text,
-                    summary: reason.summary
-                )
-            if count > 0 { wait.skip() }
+            try await park(batch, after: counted, reason)
         }
+    }
+
+    /// Makes a dead letter of the only entry of a batch.
+    private func park(_ batch: ReplayBatch, after attempts: UInt32, _ reason: SendFailure) async throws(HoldfastError) {
+        try await checkDeadLetterLimits()
+        // Pause the replay, if that is due, before parking the entry, so that a crash between the two steps cannot skip
+        // the pause.
+        let resolvedCount = snapshot.row.counters.retried &+ snapshot.row.counters.dropped
+        try await pauseIfAllAreRejected(batch, resolvedCount: resolvedCount, reason: reason.summary)
+        let parking = ParkedEntries(
+            queue: batch.queue,
+            positions: batch.first...batch.through,
+            cause: .attempts,
+            attempts: attempts,
+            reason: reason.text
+        )
+        // An entry of the primary's backlog stays queued, and is sent again after the backoff.
+        guard try await queues.park(parking, batch.entries, of: region) > 0 else { return }
+        parked?.add(batch.entries)
+        replay.log(.error, "Entries were parked as dead letters", at: batch.first, reason.summary)
+        wait.skip()
     }
 
     private func recordAttempts(_ attempts: UInt32, of batch: ReplayBatch) async throws(HoldfastError) {
@@ -98,12 +105,8 @@ extension ReplayLoop {
     private func pauseIfAllAreRejected(_ batch: ReplayBatch, resolvedCount: UInt64, reason: String)
         async throws(HoldfastError)
     {
-        let before: UInt64
-        if let known = rejections, known.through == batch.first - 1, known.resolvedCount == resolvedCount {
-            before = known.count
-        } else {
-            before = try await refusedInRow(before: batch.first)
-        }
+        let known = rejections.flatMap { $0.resolvedCount == resolvedCount ? $0 : nil }
+        let before = try await refusedInRow(before: batch.first, known: known)
         let series = Rejections(count: before + 1, through: batch.through, resolvedCount: resolvedCount)
         rejections = series
         var most = Self.rejectionsMax
@@ -122,18 +125,22 @@ extension ReplayLoop {
 
     /// The number of entries directly before `position` that were rejected and became dead letters, with no delivered
     /// entry between them.
-    private func refusedInRow(before position: UInt64) async throws(HoldfastError) -> UInt64 {
-        let region = region
-        return try await queues.read { (view) throws(HoldfastError) in
-            var (count, next): (UInt64, UInt64) = (0, 0)
-            try view.deadLetters(of: region) { (letter) throws(HoldfastError) in
-                guard letter.position < position else { return false }
-                if letter.position != next { count = 0 }
+    ///
+    /// `known`: An earlier result, at whose end the search stops.
+    private func refusedInRow(before position: UInt64, known: Rejections?) async throws(HoldfastError) -> UInt64 {
+        try await queues.read { [region] (view) throws(HoldfastError) in
+            var count: UInt64 = 0
+            for earlier in (1..<position).reversed() {
+                if let known, known.through == earlier { return count + known.count }
+                var found: DeadLetter?
+                try view.deadLetters(of: region, from: earlier) { letter in
+                    found = letter
+                    return false
+                }
+                guard let letter = found, letter.position == earlier else { break }
                 if letter.cause == .attempts, !letter.isParkedByOperator { count += 1 }
-                next = letter.position + 1
-                return true
             }
-            return next == position ? count : 0
+            return count
         }
     }
 }

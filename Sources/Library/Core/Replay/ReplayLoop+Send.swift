@@ -29,7 +29,7 @@ extension ReplayLoop {
             wait.skip()
         case .delivered:
             noteFindings(batch)
-            try await acknowledge(batch)
+            try await acknowledge([batch])
             await recordDelivery(batch, attempt)
             updateThroughput(of: batch.entries.count, sentAt: attempt.started)
         case .unavailable(let unavailable):
@@ -107,20 +107,23 @@ extension ReplayLoop {
 
     // MARK: Success
 
-    /// Acknowledges a delivered batch, and retries until the store accepts the acknowledgement.
+    /// Acknowledges consecutive delivered batches, and retries until the store accepts the acknowledgement.
     ///
     /// Retrying here keeps a store error from causing a redelivery of the batch. A position beyond the queue's end is
     /// not retried: the store has gone back, and will give that position to another write.
-    func acknowledge(_ batch: ReplayBatch) async throws(HoldfastError) {
+    func acknowledge(_ batches: [ReplayBatch]) async throws(HoldfastError) {
         while true {
+            let batch = await accountingForDeadLetters(batches)
             do throws(HoldfastError) {
                 // After the acknowledgement, the region would be asked only for a write that it has.
                 try await recordFindings()
-                try await queues.commit(.acknowledge(region, through: batch.through, batch: batch.sent, ifEpoch: nil))
-                return
+                _ = try await queues.commitAcknowledgement(of: batch)
+                return noteHeldBack(batch.heldBack)
             } catch {
                 switch error.code {
                 case .closed, .poisoned, .forkedChild, .staleToken, .unknownRegion, .positionOutOfRange: throw error
+                // This wait can be long, and an operator's commands must take effect meanwhile.
+                case .full where error.isNoRoomToPark: throw error
                 default:
                     await replay.backOff(after: error, pace.settings)
                     if replay.isEnding { throw error }

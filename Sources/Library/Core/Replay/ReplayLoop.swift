@@ -47,12 +47,8 @@ final class ReplayLoop {
     var storedFailure: (position: UInt64, summary: String, at: Int64)?
     /// The region's heartbeat count at the last failed send.
     var heartbeatsAtFailure: UInt64?
-    /// See ``DeliveryReport/heldBackAt``.
-    var heldBackAt: UInt64?
-    /// The keys that the dead letters hold back; nil until they are read.
-    ///
-    /// They are read again when the queue's counters differ from `counters`.
-    var parked: (counters: [UInt64], keys: Set<[UInt8]>)?
+    /// The keys of the dead letters when they were last read; nil if there are none, or they are unknown.
+    var parked: ParkedKeys?
     /// The cached series of consecutive rejected entries, up to the last dead letter; nil if it must be read from
     /// the store.
     var rejections: Rejections?
@@ -67,6 +63,8 @@ final class ReplayLoop {
     var busySince: Int64?
     /// Limits the log messages about declined batches.
     let declines = LogThrottle()
+    /// Limits the log messages about entries that were parked because of their keys.
+    let heldBackMessages = LogThrottle()
 
     init(_ replay: RegionReplay, _ snapshot: Snapshot, claim: UInt64) {
         self.replay = replay
@@ -161,7 +159,7 @@ final class ReplayLoop {
             allowance.entries = min(allowance.entries, max(1, suspects / 2))
         }
         guard var reading = try await readBatch(from: nil, allowance, in: snapshot.row), !reading.head.entries.isEmpty,
-            try await !parkEntriesWithParkedKeys(&reading.head)
+            try await respectDeadLetters(in: &reading.head)
         else { return nil }
         if isBisecting, snapshot.row.hasGaps {
             // Some positions in the queue have no entry, so their range overestimates the number of candidates. Send
@@ -234,7 +232,9 @@ final class ReplayLoop {
         var batch = ReplayBatch(region: region, attempt: attempt ?? Int(attempts) + 1, head: head, epoch: epoch) {
             [queues, claim] (batch) async throws(HoldfastError) in try await queues.acknowledge(batch, claim: claim)
         }
-        (batch.deliveries, batch.receipts, batch.heldBackAt) = (deliveries, snapshot.settings.receipts, heldBackAt)
+        (batch.deliveries, batch.receipts) = (deliveries, snapshot.settings.receipts)
+        // This is for a sink that acknowledges the batch itself.
+        batch.heldBackAt = parked?.generation(unlessOvertakenBy: [head.entries])
         batch.response = Lock(ReplayBatch.Response())
         return batch
     }

@@ -111,11 +111,7 @@ extension ReplayQueues {
     /// Acknowledges a batch for a consumer that has claimed its queue with the number `claim`.
     package func acknowledge(_ batch: ReplayBatch, claim: UInt64) async throws(HoldfastError) -> AcknowledgeReceipt {
         try ownStore?.checkClaim(batch.region, claim)
-        let outcome = try await commit(
-            .acknowledge(batch.region, through: batch.through, batch: batch.sent, ifEpoch: nil)
-        )
-        guard case .acknowledged(let receipt) = outcome else { throw FailoverOutcome.wrong }
-        return receipt
+        return try await commitAcknowledgement(of: batch).acknowledged
     }
 }
 

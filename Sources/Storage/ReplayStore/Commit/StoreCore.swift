@@ -54,6 +54,8 @@ final class StoreCore {
     var hasDeliveryRules = true
     /// The error for an append that would store new writes while the disk is full; nil if the disk has space.
     var spaceRefusal: HoldfastError?
+    /// See ``StoreTransaction/hasParkingRules``.
+    var hasParkingRules = true
     /// Whether the previous process closed the store cleanly, as opposed to crashing.
     var wasClosed = true
     /// Whether all leaf pages have been verified since the store was opened, showing that no two values share a page.

@@ -93,6 +93,13 @@ final class SpaceAllocator {
     /// bytes for each page.
     private func targetReserveBytes(used: Int64) -> Int64 { max(reserveBytesMin, used / 256) }
 
+    /// Whether more than half of the reserve is left: on the disk, in the memory map, and within the limit on file sizes.
+    var hasSpareReserve: Bool {
+        let used = used
+        let half = targetReserveBytes(used: used) / 2
+        return reserve > half && used + half < min(Int64(environment.mapSizeBytes), System.fileSizeMax)
+    }
+
     // MARK: Before a transaction
 
     /// Reserves space for `appends`, and for `controls` that store large values, in addition to the reserve.

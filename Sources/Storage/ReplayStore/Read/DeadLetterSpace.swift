@@ -5,7 +5,8 @@ internal import ReplayFormat
 extension StoreView {
     /// For each region whose dead letters exceed a limit, a sentence that says so.
     ///
-    /// Dead letters count towards no limit, because a replay must be able to set a write aside when its queue is full.
+    /// Dead letters do not count towards their queue's size, because a replay must be able to set a write aside when its
+    /// queue is full.
     package func excessiveDeadLetters() throws(HoldfastError) -> [RegionID: String] {
         let (total, rows) = (try totalLimits(), try regionRows().filter { $0.1.counters.dead > 0 })
         var sizes: [UInt64] = []
@@ -20,9 +21,11 @@ extension StoreView {
                 (allLetters, total.entriesMax, "and all others number \(allLetters), more than the total limit"),
             ]
             guard let use = uses.first(where: { $0.amount > $0.limit ?? .max }), let limit = use.limit else { continue }
-            findings[region] =
-                "The dead letters of '\(region)' \(use.text) of \(limit). No limit covers dead letters, so they can "
-                + "fill the disk."
+            let consequence =
+                try replaySettings(region).exhaustion.holdsBackKeys
+                ? "The replay waits at the next write that it would park. Retry or drop dead letters, or raise the limit."
+                : "No limit covers dead letters, so they can fill the disk."
+            findings[region] = "The dead letters of '\(region)' \(use.text) of \(limit). \(consequence)"
         }
         return findings
     }

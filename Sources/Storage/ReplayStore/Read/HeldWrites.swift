@@ -86,6 +86,8 @@ extension StoreReading {
         // This follows the scan, so that it covers the writes that have left the queue meanwhile.
         let overtaken = try await read { (view) throws(HoldfastError) in try view.overtakenDeadLetters(of: region) }
         try await forEachDeadLetter(of: region, selection) { letter in
+            // Writes without a key do not overwrite each other.
+            guard !letter.key.isEmpty else { return }
             let queued = newer.order(letter.key, to: letter.age)
             if queued != .older { findings.queuedKey = findings.queuedKey ?? letter.key }
             // A write that was retried and rejected again comes after the newer dead letters of its key.

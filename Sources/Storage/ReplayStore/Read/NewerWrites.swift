@@ -14,8 +14,8 @@ package struct NewerWrites {
 
     package var hasKeys: Bool { !newest.isEmpty }
 
-    /// Starts to track a key; the writes of all other keys are ignored.
-    package mutating func track(_ key: [UInt8]) { newest[key] = newest[key] ?? [] }
+    /// Starts to track a key; the writes of all other keys are ignored, and so are those with the empty key.
+    package mutating func track(_ key: [UInt8]) { if !key.isEmpty { newest[key] = newest[key] ?? [] } }
 
     package func isTracking(_ key: [UInt8]) -> Bool { newest[key] != nil }
 

@@ -35,6 +35,8 @@ public struct ReplayBatch: Sendable {
     package var receipts = ReplaySettings.Receipts.auto
     /// See ``DeliveryReport/heldBackAt``.
     package var heldBackAt: UInt64?
+    /// The entries that the acknowledgement parks instead; see ``SentBatch/heldBack``.
+    package var heldBack: [QueueEntry]
     /// The number of entries that the limits have allowed, before the batch was cut at the end of an append.
     package let allowedCount: Int
     /// What the transport has learned from the response; nil unless a replay sends the batch.
@@ -70,6 +72,7 @@ public struct ReplayBatch: Sendable {
     ) {
         self.region = region
         entries = head.entries
+        heldBack = head.heldBack
         allowedCount = max(head.allowedCount, head.entries.count)
         self.attempt = attempt
         queue = head.queue
@@ -105,6 +108,7 @@ public struct ReplayBatch: Sendable {
     /// The batch's queue number and entry counts, which the transaction that acknowledges it needs.
     package var sent: SentBatch {
         var sent = SentBatch(queue: queue, entries: UInt32(clamping: entries.count), goneBefore: gone)
+        for entry in heldBack { sent.heldBack.extend(by: entry.position) }
         sent.report = response?.withLock { response in
             DeliveryReport(
                 confirmed: response.hasReceipt ? entries.lastIdentity : nil,

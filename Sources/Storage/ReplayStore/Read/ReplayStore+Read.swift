@@ -109,6 +109,8 @@ extension ReplayStore {
         package var epoch: UInt64 = 0
         /// The number of entries that the limits have allowed, if ``entries`` was then cut at the end of an append.
         package var allowedCount = 0
+        /// The entries that were left out from between ``entries``, because their keys are held back.
+        package var heldBack: [QueueEntry] = []
         /// Whether the next block is damaged, so that the writer must skip it before more can be read.
         var isDamaged = false
         /// Whether every block that the read needed was in memory; if not, `entries` is incomplete and the read must be

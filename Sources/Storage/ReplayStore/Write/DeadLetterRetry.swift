@@ -1,6 +1,6 @@
 internal import HoldfastZstd
 package import RegionFailover
-import ReplayFormat
+package import ReplayFormat
 
 /// As many of the selected dead letters as one transaction can retry or discard, in the order of their positions.
 struct DeadLetterBatch {
@@ -27,22 +27,26 @@ extension RowReader where Self: ~Copyable {
     ) throws(HoldfastError) -> DeadLetterBatch {
         var chosen = DeadLetterBatch()
         var bytes = 0
-        var (start, last) = ([UInt8](), UInt64.max)
+        // Seek to each run of selected positions, because many other dead letters can lie between them.
+        var runs = [0...UInt64.max]
         if case .positions(let positions) = selection {
-            (start, last) = (Key.number(positions.min() ?? 0), positions.max() ?? 0)
+            runs = positions.sorted().reduce(into: []) { $0.extend(by: $1) }
         }
-        try scan(.dead(queue), from: start) { (key, value) throws(HoldfastError) in
-            var (position, row) = try format("A dead letter of region '\(region)'") { () throws(FormatError) in
-                try DeadRow.read(key, value, in: .dead(queue))
+        for run in runs where chosen.isLast {
+            try scan(.dead(queue), from: run.lowerBound > 0 ? Key.number(run.lowerBound) : []) {
+                (key, value) throws(HoldfastError) in
+                var (position, row) = try format("A dead letter of region '\(region)'") { () throws(FormatError) in
+                    try DeadRow.read(key, value, in: .dead(queue))
+                }
+                guard position < end, position <= run.upperBound else { return false }
+                guard selection.matches(position, row.entry.write) else { return true }
+                chosen.isLast = chosen.rows.count < DeadLetterBatch.countMax && bytes < DeadLetterBatch.bytesMax
+                let rawBytes = row.entry.write.rawBytes
+                if !keepsValues { row.entry.write.value = [] }
+                if chosen.isLast { chosen.rows.append((position, row, rawBytes)) }
+                bytes += rawBytes
+                return chosen.isLast && position < run.upperBound
             }
-            guard position < end, position <= last else { return false }
-            guard selection.matches(position, row.entry.write) else { return true }
-            chosen.isLast = chosen.rows.count < DeadLetterBatch.countMax && bytes < DeadLetterBatch.bytesMax
-            let rawBytes = row.entry.write.rawBytes
-            if !keepsValues { row.entry.write.value = [] }
-            if chosen.isLast { chosen.rows.append((position, row, rawBytes)) }
-            bytes += rawBytes
-            return chosen.isLast
         }
         return chosen
     }
@@ -128,6 +132,7 @@ extension ReplayStore {
         _ region: RegionID,
         _ selection: DeadLetterSelection,
         below end: UInt64,
+        checked: OrderCheck? = nil,
         now: Timestamp,
         if check: @escaping @Sendable (inout StoreTransaction) throws(HoldfastError) -> Void = { _ in }
     ) async throws(HoldfastError) -> StoreTransaction.Processed {
@@ -142,7 +147,7 @@ extension ReplayStore {
             before = (queue, retry.positions)
             let processed = try await transact(needing: retry.need) { (transaction) throws(HoldfastError) in
                 try check(&transaction)
-                return try transaction.retryDead(region, retry)
+                return try transaction.retryDead(region, retry, checked: checked)
             }
             // A nil result means that a concurrent call has removed some of these dead letters, so select again.
             if let processed { return processed }

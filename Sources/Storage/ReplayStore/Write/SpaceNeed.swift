@@ -46,19 +46,42 @@ extension ReplayStore {
         }
     }
 
-    /// An upper bound on the space that a replay needs to turn rejected entries into dead letters.
-    package func spaceNeed(parking entries: ParkedEntries, of region: RegionID) async throws(HoldfastError) -> SpaceNeed
+    /// An upper bound on the bytes that the queued entries at `positions` take as dead letters with this `reason`.
+    package func bytes(parking positions: [ClosedRange<UInt64>], of region: RegionID, reason: String)
+        async throws(HoldfastError) -> Int
     {
-        let overhead = SpaceNeed.rowOverhead + min(entries.reason.utf8.count, DeadRow.reasonMax)
+        let (overhead, codec) = (SpaceNeed.rowOverhead + min(reason.utf8.count, DeadRow.reasonMax), codec)
         return try await read { (view) throws(HoldfastError) in
-            var need = SpaceNeed()
-            guard let row = try view.regionRow(region) else { return need }
-            try view.forEachBlock(of: row, overlapping: [entries.positions]) { (block) throws(HoldfastError) in
-                guard let header = try? block.header() else { return }
-                let count = entries.positions.clamped(to: header.firstPosition...header.lastPosition).count
-                need.puts.append(Int(header.rawBytes) + count * overhead)
+            guard let row = try view.regionRow(region) else { return 0 }
+            var (bytes, ranges) = (0, positions[...])
+            try view.forEachBlock(of: row, overlapping: positions) { (block) throws(HoldfastError) in
+                for entry in (try? block.verified().entries(codec)) ?? [] {
+                    while let range = ranges.first, range.upperBound < entry.position { ranges.removeFirst() }
+                    if ranges.first?.contains(entry.position) == true { bytes += overhead + entry.write.rawBytes }
+                }
             }
-            return need
+            return bytes
+        }
+    }
+
+    /// Like ``transact(adding:isShort:_:)``, but a small transaction also runs on a full disk, as long as more than half of
+    /// the reserve for acknowledgements is left.
+    ///
+    /// This is for the dead letters of a replay, whose queue could not drain without them.
+    package func transact<Value: Sendable>(
+        parking puts: [Int],
+        _ body: @escaping @Sendable (inout StoreTransaction) throws(HoldfastError) -> Value
+    ) async throws(HoldfastError) -> Value {
+        do throws(HoldfastError) {
+            return try await transact(adding: puts, body)
+        } catch let refusal {
+            guard refusal.code == .full, puts.reduce(0, +) <= SpaceAllocator.reserveBytes(options) / 8 else {
+                throw refusal
+            }
+            return try await transact { (transaction) throws(HoldfastError) in
+                guard transaction.core.space.hasSpareReserve else { throw refusal }
+                return try body(&transaction)
+            }
         }
     }
 

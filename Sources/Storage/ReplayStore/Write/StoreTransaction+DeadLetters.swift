@@ -38,9 +38,46 @@ package struct ParkedEntries: Sendable, Hashable {
         self.attempts = attempts
         self.reason = reason
     }
+
+    package static let heldBackReason = "an earlier write of the key was parked"
+
+    /// Entries whose keys are held back by earlier dead letters.
+    package init(heldBack positions: ClosedRange<UInt64>, queue: UInt32) {
+        self.init(queue: queue, positions: positions, cause: .key, attempts: 0, reason: Self.heldBackReason)
+    }
 }
 
 extension StoreTransaction {
+    /// Whether dead letters are identified by their generation, and a retry may exceed the limits; false under an
+    /// earlier command version.
+    package var hasParkingRules: Bool {
+        get { core.hasParkingRules }
+        nonmutating set { core.hasParkingRules = newValue }
+    }
+
+    /// Parks the entries that a delivered batch has left out, and acknowledges those between them.
+    ///
+    /// `end`: The batch's last position.
+    mutating func parkHeldBack(_ runs: [ClosedRange<UInt64>], before end: UInt64, of queue: QueueState, now: Timestamp)
+        throws(HoldfastError) -> [FailoverEvent]
+    {
+        guard let last = runs.last else { return [] }
+        guard last.upperBound < end, zip(runs, runs.dropFirst()).allSatisfy({ $0.upperBound < $1.lowerBound }) else {
+            throw .invalid(
+                field: "heldBack",
+                "The positions must ascend, and be within the batch. Nothing was changed."
+            )
+        }
+        var events: [FailoverEvent] = []
+        for run in runs {
+            if run.lowerBound > queue.row.headPosition {
+                events += try advanceHead(of: queue, .to(run.lowerBound), as: .acknowledged, now: now)
+            }
+            _ = try park(ParkedEntries(heldBack: run, queue: queue.row.number), of: queue.region, now: now)
+        }
+        return events
+    }
+
     /// Moves entries from the head of a queue to its dead letters, and returns how many.
     package mutating func park(
         _ entries: ParkedEntries,
@@ -94,11 +131,23 @@ extension StoreTransaction {
         try changeDeliveries(of: queue) { $0.overtakenThrough = $0.overtakenThrough ?? 0 }
     }
 
+    /// Records that the region may get entries up to `position` that overtake dead letters of their keys.
+    package mutating func recordOvertaking(through position: UInt64, of region: RegionID, queue number: UInt32)
+        throws(HoldfastError)
+    {
+        try checkQueue(number, of: region)
+        let queue = try queue(region)
+        try checkQueued(position, queue, "Nothing was changed.")
+        try changeDeliveries(of: queue) { $0.overtakenThrough = max(position, $0.overtakenThrough ?? 0) }
+    }
+
     /// How many dead letters one transaction has retried or discarded, and whether any selected ones remain.
     package struct Processed: Sendable {
         package var count: UInt64
         /// Whether no selected dead letter is left.
         package var isLast: Bool
+        /// Where retried dead letters are queued; nil if there are none.
+        package var receipt: AppendReceipt?
 
         package init(count: UInt64, isLast: Bool) {
             self.count = count
@@ -184,6 +233,7 @@ extension StoreTransaction {
         _ region: RegionID,
         _ selection: DeadLetterSelection,
         below end: UInt64,
+        checked: OrderCheck? = nil,
         now: Timestamp
     ) throws(HoldfastError) -> Processed {
         let queue = try queue(region)
@@ -197,21 +247,24 @@ extension StoreTransaction {
             now: now
         )
         // The scan has just found these dead letters. If a search by key does not find one, the tree is out of order.
-        guard let processed = try retryDead(region, retry) else {
+        guard let processed = try retryDead(region, retry, checked: checked) else {
             throw HoldfastError.keysOutOfOrder(in: .dead(queue.row.number))
         }
         return processed
     }
 
     /// Requeues the dead letters in `retry`; returns nil, without requeueing any, if one of them no longer exists.
-    mutating func retryDead(_ region: RegionID, _ retry: DeadLetterRetry) throws(HoldfastError) -> Processed? {
+    mutating func retryDead(_ region: RegionID, _ retry: DeadLetterRetry, checked: OrderCheck?) throws(HoldfastError)
+        -> Processed?
+    {
         let queue = try queue(region)
-        try flushSingleWrites(of: queue)
         guard queue.row.number == retry.queue else { return nil }
         let table = Table.dead(retry.queue)
         for position in retry.positions { guard try row(Key.number(position), in: table) != nil else { return nil } }
+        if let checked { try complete(checked, isRetry: true) { retry.frames.flatMap(\.keys) } }
+        try flushSingleWrites(of: queue)
         let count = UInt64(retry.positions.count)
-        try checkRoom(for: retry, in: queue)
+        if try !mayExceedLimits(queue, by: count) { try checkRoom(for: retry, in: queue) }
         let accepted = queue.row.counters.accepted
         let first = queue.row.nextPosition
         for frame in retry.frames { try store(frame, skipping: nil, in: queue) }
@@ -228,7 +281,27 @@ extension StoreTransaction {
         markDirty(queue)
         queue.tally.retried += count
         FaultPoint.reach(.retry)
-        return Processed(count: count, isLast: retry.isLast)
+        var processed = Processed(count: count, isLast: retry.isLast)
+        processed.receipt = AppendReceipt(
+            region: region,
+            positions: first..<first + count,
+            duplicates: [],
+            dropped: 0,
+            durability: core.isReplicated ? .applied : .synced(transaction: number),
+            events: []
+        )
+        return processed
+    }
+
+    /// Whether a retry need not fit within the limits.
+    ///
+    /// Under `parkKey`, all dead letters of a key return together, and the queue may be waiting for them. But an excess
+    /// must not make the next append drop entries.
+    private func mayExceedLimits(_ queue: QueueState, by count: UInt64) throws(HoldfastError) -> Bool {
+        let affected = totalLimits == .unlimited ? [queue] : Array(core.queues.values)
+        guard hasParkingRules, queue.row.nextPosition < .max - count, !affected.contains(where: { dropsOldest($0) })
+        else { return false }
+        return try replaySettings(of: queue.region).exhaustion.holdsBackKeys
     }
 
     /// Throws `full` if requeueing the dead letters would exceed a limit; queued entries are never dropped for them.

@@ -47,12 +47,13 @@ extension StoreTransaction {
         _ report: DeliveryReport? = nil,
         now: Timestamp
     ) throws(HoldfastError) {
+        let generation = hasParkingRules ? before.deadLetterGeneration : before.parkedTotal
         guard report != nil || before.counters.dead > 0 else { return }
         try changeDeliveries(of: queue) { record in
             if let report { record.add(report, now: now) }
             guard before.counters.dead > 0 else { return }
             let known = record.overtakenThrough ?? before.headPosition - 1
-            record.overtakenThrough = report?.heldBackAt == before.parkedTotal ? known : max(known, position)
+            record.overtakenThrough = report?.heldBackAt == generation ? known : max(known, position)
         }
     }
 

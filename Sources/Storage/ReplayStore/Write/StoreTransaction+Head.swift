@@ -32,6 +32,10 @@ package struct SentBatch: Sendable, Hashable {
     package var goneBefore: UInt64
     /// Nil unless a replay has sent the batch.
     package var report: DeliveryReport?
+    /// The positions that the batch has left out because their keys are held back, in ascending order.
+    ///
+    /// The acknowledgement makes dead letters of them, which leaves no gaps in the queue.
+    package var heldBack: [ClosedRange<UInt64>] = []
 
     package init(queue: UInt32, entries: UInt32, goneBefore: UInt64) {
         self.queue = queue
@@ -71,8 +75,8 @@ extension StoreTransaction {
         try flushSingleWrites(of: queue)
         let before = queue.row
         try checkQueued(position, queue, "Nothing was acknowledged.")
-        var events: [FailoverEvent] = []
-        if position >= before.headPosition {
+        var events = try parkHeldBack(batch?.heldBack ?? [], before: position, of: queue, now: now)
+        if position >= queue.row.headPosition {
             events += try advanceHead(of: queue, .to(position + 1), as: .acknowledged, now: now)
         }
         let acknowledged = queue.row.counters.acknowledged &- before.counters.acknowledged

@@ -8,15 +8,6 @@ extension ClosedRange<UInt64> {
     var text: String { lowerBound == upperBound ? "\(lowerBound)" : "\(lowerBound)-\(upperBound)" }
 }
 
-extension [ClosedRange<UInt64>] {
-    /// Adds a position above all existing ones, extending the last range if it is adjacent or else starting a new
-    /// range.
-    mutating func extend(by position: UInt64) {
-        guard let last, last.upperBound + 1 == position else { return append(position...position) }
-        self[count - 1] = last.lowerBound...position
-    }
-}
-
 /// Ranges of positions as text for a user, at most `most` of them.
 func positionsText(_ ranges: [ClosedRange<UInt64>], most: Int) -> String {
     ranges.prefix(most).map(\.text).joined(separator: ", ") + (ranges.count > most ? " and more" : "")
