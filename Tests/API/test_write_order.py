@@ -171,6 +171,40 @@ class OrderTest(EditTest):
         self.assertEqual(refusal("dlq", "retry", restored, *EU, "--all")["code"], "orderUnknown")
 
 
+class ConcurrentWriteTest(EditTest):
+    """Another writer appends between two parts of a command that queues old writes."""
+
+    def started(self, *words: object) -> subprocess.Popen[str]:
+        command = [PROGRAMS / "holdfast", *map(str, words), "--format=json"]
+        pipes = dict.fromkeys(["stdin", "stdout", "stderr"], subprocess.PIPE)
+        return self.enterContext(subprocess.Popen(command, env={"TMPDIR": self.directory}, text=True, **pipes))
+
+    def test_an_append_of_an_export_stops_at_the_key_and_does_not_advise_force(self) -> None:
+        node = self.local()
+        node.post("/configure", DEPLOYMENT)
+        lines = tool("drain", self.store("other", puts("a=1", "a=2", "k=old")), *EU).stdout.splitlines(keepends=True)
+        # The source has queued them in one call, which the target would commit in one piece.
+        lines = [json.dumps(json.loads(line) | {"continues": False}) + "\n" for line in lines]
+        command = self.started("append", node.url, *EU, "--batch=1")
+        command.stdin.write(lines[0])
+        command.stdin.flush()
+        until(lambda: node.queue("eu")["entries"] == 1)
+        node.post("/append?region=eu", puts("k=new"))
+        error = json.loads(command.communicate("".join(lines[1:]))[1])["error"]
+        self.assertEqual((error["code"], error.get("next"), values(node.url)), ("orderUnknown", None, "1 new 2"))
+
+    def test_a_move_keeps_the_writes_that_would_overwrite_it(self) -> None:
+        node, source = self.replica(), self.store("source", puts("a=1", "b=2", "k=older"))
+        node.post("/configure", DEPLOYMENT)
+        node.post("/limits?region=eu", {"bytes": 8})
+        command = self.started("move", source, *EU, "--to-store", node.url, "--yes", "--wait=60s")
+        until(lambda: node.queue("eu")["entries"] == 2)
+        node.post("/append?region=eu", puts("k=new"))
+        node.post("/limits?region=eu", {"bytes": None})
+        error = json.loads(command.communicate()[1])["error"]
+        self.assertEqual((error["code"], values(node.url), values(source)), ("orderUnknown", "1 2 new", "older"))
+
+
 class ProgressTest(EditTest):
     def resume_as_new(self, store: pathlib.Path, drained: str) -> int:
         """Pipes entries into a queue that has room for four, and returns the exit code of the advised command."""
@@ -225,7 +259,8 @@ class ProgressTest(EditTest):
         store = self.store("store", puts("big=1", "a=2", "big=3", "b=4", "big=5", "a=6", "big=7"))
         must("region", "replay", store, *EU, "--attempts-max", 1, "--exhausted", "parkKey")
         must("park", store, *EU, "--all", "--yes")
-        must("region", "limits", store, *EU, "--entries", 3)
+        # A queue that rejects writes would take all of them, because its excess drops nothing.
+        must("region", "limits", store, *EU, "--entries", 3, "--overflow", "dropOldest")
         self.assertEqual(refusal("dlq", "retry", store, *EU, "--all")["code"], "full")
         self.assertEqual(values(store), "2 4 6")
 

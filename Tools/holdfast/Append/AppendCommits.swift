@@ -135,6 +135,9 @@ final class AppendCommits {
             // numbers are consecutive, so that the store records the whole input as one run.
             batch.requeue = Requeue(sources: [Requeue.Source(.unknown(at: submitted.count + 1), count: UInt32(count))])
         }
+        if let checks = try await order?.checks(for: batch.old, in: access, progress: progressText) {
+            batch.requeue?.checks = checks
+        }
         let commit = Task { [appender, batch] in try await appender.commit(batch, to: access) }
         running.withLock { $0 = commit }
         submitted = (submitted.count + UInt64(count), batch.places.last)
@@ -155,6 +158,7 @@ final class AppendCommits {
             kept.submitted = []
             throw unprinted
         }
+        order?.record(response.receipts)
         let duplicates = Set(response.receipts.flatMap(\.duplicates))
         for item in kept.submitted where item.isEntry && duplicates.contains(item.index) {
             onDuplicateEntry(item.object)

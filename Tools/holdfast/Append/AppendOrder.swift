@@ -1,11 +1,13 @@
 import HoldfastCore
+import HoldfastPlatform
 import HoldfastStoreTools
 import HoldfastTextFormats
 
 /// Keeps `append` from putting an old write behind a newer write of its key.
 ///
 /// The queues are read once, before the first old write is queued, and their keys stay in memory. Dead letters are not
-/// compared, because correcting an exported dead letter and appending it is a way to retry it.
+/// compared, because correcting an exported dead letter and appending it is a way to retry it. The writes that arrive
+/// later are compared by an `OrderWatch`.
 ///
 /// An entry's position in an export is no evidence of its age, because an old write can be exported again from a later
 /// position. The writes that an earlier run has queued with `--as-new` are therefore of unknown order, even if it had the
@@ -36,15 +38,19 @@ final class AppendOrder {
         var isEndangered = false
         /// How many other writes had left the queue, and so could not be compared.
         var departed: UInt64 = 0
+        /// Nil for as long as ``queued`` is.
+        var watch: OrderWatch?
     }
 
     private let asNew: Bool
     private let incarnation: UInt64?
     private var queues: [Queue]
     /// Whether an entry has failed the check.
-    private(set) var hasRefused = false
+    var hasRefused = false
     /// The file of which every object has passed the check.
     private var acceptedFile: String?
+    /// The store to which the last batch with checks was sent.
+    private var checkingStore: StoreAccess?
 
     init(_ regions: [RegionID], asNew: Bool, incarnation: UInt64?) {
         (queues, self.asNew, self.incarnation) = (regions.map { Queue(region: $0) }, asNew, incarnation)
@@ -65,9 +71,9 @@ final class AppendOrder {
 
     /// Warns unless the queue had no newer write, and lost no more writes than the `count` that have now returned.
     func warning(for region: RegionID, count: UInt64) -> String? {
-        guard let queue = queues.first(where: { $0.region == region }),
-            queue.isEndangered || queue.hasUnseenWrites || queue.departed > count
-        else { return nil }
+        guard let queue = queues.first(where: { $0.region == region }) else { return nil }
+        let isUnchecked = queue.watch?.hasMetOthers == true && checkingStore?.checksOrder.withLock { $0 } == false
+        guard isUnchecked || queue.isEndangered || queue.hasUnseenWrites || queue.departed > count else { return nil }
         return "'\(region)' may have newer writes of the same keys. The older values will overwrite them, unless the "
             + "receiver compares times or clocks."
     }
@@ -87,7 +93,7 @@ final class AppendOrder {
             guard asNew || decoder.wasEntry || count > 0 else { return }
             count += 1
             guard let old = Self.oldWrite(write, object, decoder) else { continue }
-            if old.isEntry { first = first ?? old }
+            if old.isEntry, !old.key.isEmpty { first = first ?? old }
             try await check([old], in: store, progress: "nothing was queued.")
             if queues.allSatisfy({ $0.queued?.hasKeys == false && $0.departed <= count }) { return }
         }
@@ -112,10 +118,41 @@ final class AppendOrder {
         }
     }
 
-    /// Whether every object of a regular file passes the check, given the queues as they were before this run.
+    /// The checks that the transaction of a batch must complete; throws if a write of its keys has arrived meanwhile.
+    func checks(for writes: [OldWrite], in store: StoreAccess, progress: String) async throws -> [OrderCheck] {
+        var checks: [OrderCheck] = []
+        for index in queues.indices {
+            let seen = queues[index].seen
+            let entries = writes.filter { $0.isEntry && $0.identity.flatMap { seen?.contains($0) } != true }
+            guard entries.contains(where: { !$0.key.isEmpty }), var watch = queues[index].watch else { continue }
+            do throws(HoldfastError) {
+                checks.append(try await watch.check(entries.lazy.map { OrderWatch.hash($0.key) }, in: store))
+            } catch {
+                var error = error
+                error.message = error.text.rendered { words, meaning in
+                    if case .nothingQueued = meaning {
+                        "The command has stopped: \(progress.dropLast())"
+                    } else {
+                        words
+                    }
+                }
+                throw error
+            }
+            (queues[index].watch, checkingStore) = (watch, store)
+        }
+        return checks
+    }
+
+    /// Records where the queues have put a batch.
+    func record(_ receipts: [AppendReceipt]) {
+        for (index, receipt) in zip(queues.indices, receipts) { queues[index].watch?.record(receipt.positions) }
+    }
+
+    /// Whether every object of a regular file passes the check, given that nobody else has written meanwhile.
     ///
     /// A malformed object can have any key once it is corrected, so it passes only if the queues were empty.
     func accepts(file: String) -> Bool {
+        guard !hasRefused, !queues.contains(where: { $0.watch?.hasMetOthers == true }) else { return false }
         guard queues.contains(where: { $0.queued?.hasKeys == true || $0.hasUnseenWrites }), file != acceptedFile else {
             return true
         }
@@ -143,7 +180,7 @@ final class AppendOrder {
             }
             let order = queued.order(write.key, to: WriteAge(write.identity))
             if order != .older { queues[index].isEndangered = true }
-            guard write.isEntry, order != .older || queue.hasUnseenWrites else { continue }
+            guard write.isEntry, !write.key.isEmpty, order != .older || queue.hasUnseenWrites else { continue }
             return (queue.region, order == .older ? nil : order)
         }
         return nil
@@ -183,6 +220,7 @@ final class AppendOrder {
         queues[index].own.normalize()
         let own = queues[index].own
         var (queued, ownQueued) = (NewerWrites(), UInt64(0))
+        queues[index].watch = try await store.watchOrder(of: region)
         try await store.forEachQueuedWrite(for: region) { write in
             guard !own.contains(write.identity) else {
                 ownQueued += 1

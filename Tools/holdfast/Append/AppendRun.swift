@@ -258,6 +258,7 @@ final class AppendRun {
     /// Saves the piped input that was not queued, and returns the error to show to the user.
     private func report(_ error: any Error) -> any Error {
         var failure = HoldfastTool.failure(for: (error as? HoldfastError)?.at(command.argument.store) ?? error)
+        if (error as? HoldfastError)?.code == .orderUnknown { order?.hasRefused = true }
         var interrupted: Interrupted?
         if let signal = interruption.signal, error is CancellationError || failure.status == .inUse {
             interrupted = Interrupted(by: signal, commits.progressText, [("committed", commits.committed.json)])

@@ -17,9 +17,8 @@ final class QueueMove {
     private let from: StoreAccess
     private let to: StoreAccess
     private let cause: LeadCause
-    /// The position that the target gives to the next write, unless another writer appends to it.
-    private var nextPosition: UInt64
-    private var hasOtherWriter = false
+    /// Compares the moved writes with those that the target gets meanwhile; nil with `--force`.
+    private var watch: OrderWatch?
     /// The number of entries that the target has dropped to make room, which ends the move.
     private var evicted: UInt64 = 0
     /// The entries that remain to be moved.
@@ -33,7 +32,8 @@ final class QueueMove {
 
     init(_ plan: MovePlan, from: StoreAccess, to: StoreAccess, reason: String) {
         (self.plan, self.from, self.to) = (plan, from, to)
-        (cause, nextPosition) = (LeadCause(by: "", reason: reason), plan.target.end)
+        cause = LeadCause(by: "", reason: reason)
+        watch = plan.policy == .force ? nil : OrderWatch(plan.target.region, plan.target.row)
         rest = EntrySelection(to: plan.through)
     }
 
@@ -45,7 +45,7 @@ final class QueueMove {
     }
 
     var orderWarning: String? {
-        guard plan.policy != .force, plan.tally.entries > 0, hasOtherWriter else { return nil }
+        guard watch?.hasMetOthers == true, !to.checksOrder.withLock({ $0 }) else { return nil }
         return "Writes were appended to the queue of '\(plan.target.region)' during the move. If any is newer than a "
             + "moved write of the same key, the older value will overwrite it, unless the receiver compares times or "
             + "clocks."
@@ -175,12 +175,14 @@ final class QueueMove {
     /// Appends to the target, and returns the number of writes that were new to it.
     private func store(_ writes: [OutstandingWrite], _ requeue: Requeue) async throws(HoldfastError) -> Int {
         do throws(HoldfastError) {
+            var requeue = requeue
+            let keys = writes.lazy.map { OrderWatch.hash($0.key) }
+            if let check = try await watch?.check(keys, in: to) { requeue.checks = [check] }
             let response = try await to.append(.writes(writes), ["regions": [plan.target.region]], as: requeue)
             guard case .appended(let receipts) = try FailoverOutcome(response), let receipt = receipts.first else {
                 throw FailoverOutcome.wrong
             }
-            hasOtherWriter = hasOtherWriter || receipt.positions.lowerBound != nextPosition
-            nextPosition = receipt.positions.upperBound
+            watch?.record(receipt.positions)
             evicted += receipt.dropped
             return receipt.positions.count
         } catch {

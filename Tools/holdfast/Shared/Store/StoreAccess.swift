@@ -20,6 +20,8 @@ private protocol Control: StoreReading {
 final class StoreAccess: StoreReading {
     let path: String
     private let control: Lock<any Control>
+    /// Whether the store checks the order of old writes in the transaction that queues them, as far as is known.
+    let checksOrder = Lock(true)
 
     /// Connects to the store's service, or opens the store, waiting up to `--wait` for other processes.
     ///
