@@ -12,6 +12,7 @@ enum RarePath: String, CaseIterable {
     case namedPrimary, lateAcknowledgement
     case silentRegion, returnBeforeDeadline, noSuccessor
     case addedRegion, markedRegion, retriedDeadLetters, noCompleteSuccessor, waitForBacklog, restoredRegion
+    case refusedRetry, heldBackWrite, drainedFullDisk
     case refusedChange, comparedMap, resynchronisedMap, jumpOfSequences, twinDelivery
 }
 

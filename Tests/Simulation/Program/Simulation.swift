@@ -8,7 +8,9 @@ import Foundation
         discussion: "The seed selects every setting that is not given."
     )
 
-    enum Kind: String, CaseIterable, ExpressibleByArgument { case faults, detection, successor, lead, delivery }
+    enum Kind: String, CaseIterable, ExpressibleByArgument {
+        case faults, detection, successor, lead, delivery, deadLetters
+    }
 
     @Option(help: "The seed, which reproduces the run exactly.") var seed: UInt64 = 0
     @Option(help: "What the regions use as their controller.") var setup: Setup?
@@ -21,9 +23,7 @@ import Foundation
         Plan.Victim?
     @Option(help: "The number of faults in each round.") var overlap: Int?
     @Option(help: "The number of rounds of faults.") var rounds: Int?
-    @Option(
-        help: "What to test: faults under a workload, the failure detector, the successor, who leads, or deliveries."
-    )
+    @Option(help: "What to test: faults under a workload, or one part of the product.")
     var scenario: Kind?
     @Flag(help: "Runs the conformance suites on the simulated engines instead.") var conformance = false
     @Flag(help: "Prints the library's log and every fault.") var verbose = false
@@ -70,12 +70,14 @@ import Foundation
     }
 
     private func runScenario() async throws {
-        let weighted = [.detection, .successor, .lead, .lead, .delivery] + Array(repeating: Kind.faults, count: 12)
+        let weighted =
+            [.detection, .successor, .lead, .lead, .delivery, .deadLetters] + Array(repeating: Kind.faults, count: 12)
         switch scenario ?? (faults.isEmpty && workload == nil ? choose(weighted) : .faults) {
         case .faults: try await Scenario(Plan(self)).run()
         case .detection: try await DetectionScenario(Plan(self)).run()
         case .successor: try await SuccessorScenario(Plan(self)).run()
         case .delivery: try await DeliveryScenario(Plan(self)).run()
+        case .deadLetters: try await DeadLetterScenario(Plan(self)).run()
         case .lead: try await LeadScenario(Plan(self)).run()
         }
     }
