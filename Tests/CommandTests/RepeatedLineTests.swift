@@ -19,4 +19,11 @@ import Testing
         #expect(other.errorOutput.contains("at position 2: its value differs. None of lines 1 to 2 was queued."))
         #expect(try store.statistics("eu")["entries"] as? Int == 3)
     }
+
+    @Test("a write may be repeated in an append that ends elsewhere") func otherAppend() throws {
+        let store = try ToolStore()
+        let input = line(1, "a", #","continues":true"#) + line(2, "b") + line(1, "a")
+        let outcome = try store.run("append", "--region", "eu", input: input)
+        #expect(outcome.output.contains(#""accepted":2,"duplicates":1"#), "\(outcome.errorOutput)")
+    }
 }

@@ -196,8 +196,10 @@ struct CheckedWrites: Sendable {
         func endRun(_ end: Int) { if end > begin { runs.append(Run(writes[begin], at: begin, count: end - begin)) } }
         for index in writes.indices {
             if !isRising {
-                let write = writes[index]
+                var write = writes[index]
                 if let earlier = firstIndex[write.identity] {
+                    // A retry can divide the same writes into other appends.
+                    write.endsAppend = writes[earlier].endsAppend
                     guard writes[earlier] == write else { throw identityConflictError(write, at: index, with: earlier) }
                     repeated.append(index)
                     endRun(index)
