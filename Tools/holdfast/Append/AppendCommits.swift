@@ -54,8 +54,12 @@ final class AppendCommits {
     private(set) var bytes = 0
     /// Whether the last write has said that the next one belongs to the same append.
     private(set) var isInsideAppend = false
+    /// How much of the batch belongs to appends that have ended.
+    private var ended = (writes: 0, old: 0, bytes: 0)
     /// The retained input objects of the batch in flight (or whose commit failed), and of the batch being filled.
     private var kept: (submitted: [Kept], next: [Kept]) = ([], [])
+    /// The writes of the batch in flight, if they have identities.
+    private var submittedWrites: [OutstandingWrite] = []
     /// How many writes have been submitted and how many committed, each with the input location of the last one.
     private var submitted: (count: UInt64, last: InputPlace?) = (0, nil)
     private var finished: (count: UInt64, last: InputPlace?) = (0, nil)
@@ -115,6 +119,7 @@ final class AppendCommits {
         }
         batch.places.append(object.place())
         bytes += write.rawBytes
+        if !isInsideAppend { ended = (count, batch.old.count, bytes) }
     }
 
     /// Advice on how to resume after malformed input at `place`, as part of a sentence.
@@ -144,6 +149,28 @@ final class AppendCommits {
         kept = (submitted: kept.next, next: [])
         batch = Batch()
         bytes = 0
+        ended = (0, 0, 0)
+    }
+
+    /// Like ``submit()``, but keeps the writes of an unfinished append for the next batch, so that it is not split.
+    func submitEndedAppends() async throws {
+        guard ended.writes > 0 else { return }
+        let (open, start, openBytes) = (batch, ended, bytes - ended.bytes)
+        let openKept = kept.next.filter { $0.index >= start.writes }
+        batch.known = Array(open.known.prefix(start.writes))
+        batch.new = Array(open.new.prefix(start.writes))
+        batch.places = Array(open.places.prefix(start.writes))
+        batch.old = Array(open.old.prefix(start.old))
+        kept.next.removeLast(openKept.count)
+        // Also after a failure, which saves the input that is kept.
+        defer { kept.next += openKept.map { ($0.index - start.writes, $0.object, $0.isEntry) } }
+        try await submit()
+        batch.known = Array(open.known.dropFirst(start.writes))
+        batch.new = Array(open.new.dropFirst(start.writes))
+        batch.places = Array(open.places.dropFirst(start.writes))
+        batch.old = Array(open.old.dropFirst(start.old))
+        if count > 0 { batch.requeue = open.requeue }
+        bytes = openBytes
     }
 
     /// Waits for the commit in flight, if there is one, and adds its receipts to the totals.

@@ -145,6 +145,7 @@ final class AppendRun {
         var skipped = try SkippedObjects(savingTo: command.rejected)
         var units = TimestampUnits()
         let batch = command.batch ?? Self.batchEntries
+        let bytesMax = min(StoreLimits.callBytesMax, StoreLimits.fanOutBytesMax / command.regions.count)
         do {
             defer { progress.end() }
             while true {
@@ -156,16 +157,20 @@ final class AppendRun {
                 }
                 guard let write = try parse(object, &skipped) else { continue }
                 units.check(write.timestamp, object)
-                // One append is also limited in bytes, so submit the batch early if this write would exceed that limit.
-                if commits.bytes + write.rawBytes > StoreLimits.callBytesMax {
+                // A commit is also limited in bytes, so submit the batch early if this write would exceed that limit.
+                if commits.bytes + write.rawBytes > bytesMax {
                     current = object
-                    try await commits.submit()
+                    try await commits.submitEndedAppends()
+                    if commits.bytes + write.rawBytes > StoreLimits.callBytesMax { try await commits.submit() }
                     current = nil
                 }
                 commits.add(write, object, decoder, keepsText: isStream)
                 read += 1
                 progress.update(read, done: source.bytesRead)
                 // A commit ends an append, so it waits for the end of the current one.
+                if commits.isInsideAppend, commits.count == StoreLimits.callEntriesMax {
+                    try await commits.submitEndedAppends()
+                }
                 guard commits.count >= batch, !commits.isInsideAppend || commits.count == StoreLimits.callEntriesMax
                 else { continue }
                 skipped.report()
