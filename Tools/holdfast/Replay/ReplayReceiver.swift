@@ -216,7 +216,7 @@ final class ReplayReceiver: Sendable {
     private func run(_ command: String, _ batch: ReplayBatch) async throws {
         var input: [UInt8] = []
         for entry in batch.entries {
-            entry.json(region, transport.values.form).write(into: &input)
+            entry.jsonWithBoundary(region, transport.values.form).write(into: &input)
             input.append(UInt8(ascii: "\n"))
         }
         let own = [
