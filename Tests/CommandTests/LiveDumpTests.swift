@@ -74,7 +74,7 @@ private struct StandingDump {
     @Test("a dump fails if entries were parked before it read them") func parked() throws {
         let store = try heldUp("replay --attempts-max 1 --exhausted park --batch-entries 1 --backoff-base 1ms")
         let dump = try StandingDump(store)
-        let replayed = try store.run("replay", "--region", "eu", "--exec", "[ $HOLDFAST_FIRST -gt 3 ]", "--once")
+        let replayed = try store.run("replay", "--region", "eu", "--exec", "[ $HOLDFAST_FIRST -gt 3 ] && cat", "--once")
         #expect(try store.statistics("eu")["dead"] as? Int == 3, "\(replayed.errorOutput)")
         #expect(try isRefused(dump, "dead letters"))
     }

@@ -1,3 +1,5 @@
+import Foundation
+import HoldfastTesting
 import TestSupport
 import Testing
 
@@ -29,7 +31,10 @@ import Testing
     @Test(
         "replay acknowledges only batches that the command has read completely, and says how much it read",
         arguments: Rounds.sample(
-            ["head -n 1 >> received", "read -r line; printf '%s\\n' \"$line\" >> received"],
+            [
+                "head -n 1 >> received", "head -n 1 /dev/stdin >> received",
+                "read -r line; printf '%s\\n' \"$line\" >> received",
+            ],
             step: 2
         )
     )
@@ -37,22 +42,60 @@ import Testing
         let receiver = try CommandReceiver(1...17)
         let outcome = try receiver.run(script, "--once", "--verbose")
         #expect(outcome.status == 0, "\(outcome.errorOutput)")
-        #expect(outcome.errorOutput.contains("it had read only 1 of 16 entries"), "\(outcome.errorOutput)")
+        #expect(outcome.errorOutput.contains(/it had read only 15? of 16 entries/), "\(outcome.errorOutput)")
         // Each entry arrives, because a batch of one entry is read completely.
         #expect(withoutRepetitions(try receiver.sequences()) == Array(1...17), "\(script)")
         #expect(try receiver.store.statistics("eu")["dead"] as? Int == 0)
     }
 
-    @Test("a command may read in blocks, or open its input by name, which causes one warning")
-    func otherwiseRead() throws {
-        let receiver = try CommandReceiver(1...40)
-        let blocks = try receiver.run("dd bs=7 of=block status=none; cat block >> received", "--once")
-        #expect(blocks.status == 0 && !blocks.errorOutput.contains("read "), "\(blocks.errorOutput)")
-        #expect(withoutRepetitions(try receiver.sequences()) == Array(1...40), "blocks")
-        try receiver.store.run("append", "--region", "eu", input: ToolStore.lines(41...80))
-        let named = try receiver.run("cat /dev/stdin >> named", "--once")
-        #expect(named.status == 0, "\(named.errorOutput)")
-        #expect(try receiver.sequences("named") == Array(41...80))
-        #expect(named.errorOutput.ranges(of: "without reading its standard input").count == 1, "\(named.errorOutput)")
+    @Test(
+        "a command that does not pass its input on removes no entry, and parks none",
+        arguments: ["true", "cat < /dev/null", "exec 0<&-", ": < /dev/stdin"]
+    )
+    func notRead(script: String) throws {
+        let receiver = try CommandReceiver(1...3)
+        try receiver.store.run("region replay", "eu", "--attempts-max", "1", "--exhausted", "park")
+        let outcome = try receiver.run(script, "--once", "--give-up-after", "50ms")
+        #expect(outcome.status == 75, "\(outcome.errorOutput)")
+        #expect(try receiver.store.statistics("eu")["entries"] as? Int == 3)
+    }
+
+    /// A store whose queue has two appends of 20 writes, each larger than the buffer of a pipe.
+    private func largeAppends() throws -> CommandReceiver {
+        let receiver = try CommandReceiver(1...1, region: "ap")
+        let value = String(repeating: "x", count: 5000)
+        let lines = (1...40).map {
+            #"{"origin":"us","incarnation":0,"sequence":\#($0),"key":"k","value":"\#(value)","#
+                + #""continues":\#($0 % 20 > 0)}"#
+        }
+        try receiver.store.run("append", "--region", "eu", input: lines.joined(separator: "\n"))
+        return receiver
+    }
+
+    @Test(
+        "a command may read in blocks, or open its input by name",
+        arguments: ["dd bs=777 status=none", "cat /dev/stdin"]
+    )
+    func otherwiseRead(reader: String) throws {
+        let receiver = try largeAppends()
+        let outcome = try receiver.run("\(reader) >> received", "--once")
+        #expect(outcome.status == 0 && !outcome.errorOutput.contains("read "), "\(outcome.errorOutput)")
+        #expect(try receiver.sequences() == Array(1...40))
+    }
+
+    @Test("a command receives its whole batch although the replay is killed") func killed() async throws {
+        let receiver = try largeAppends()
+        let script = "dd bs=100 count=1 status=none > part; kill -9 $PPID; cat >> part; mv part received"
+        #expect(try receiver.run(script, "--once").isSignalled)
+        try await poll { receiver.has("received") }
+        #expect(try receiver.sequences() == Array(1...20))
+    }
+
+    @Test("appends stay whole in a store that a command fills") func boundaries() throws {
+        let receiver = try largeAppends()
+        let other = try ToolStore()
+        #expect(try receiver.run("\"$HOLDFAST\" append '\(other.path)' --region eu", "--once").status == 0)
+        let ends = try other.rows("records").filter { $0["continues"] == nil }
+        #expect(ends.map { $0["sequence"] as? Int } == [20, 40])
     }
 }

@@ -131,20 +131,21 @@ import Testing
         try receiver.store.run("region fail", "us")
         let script =
             #"echo "$HOLDFAST_REGION $HOLDFAST_FIRST $HOLDFAST_THROUGH $HOLDFAST_ATTEMPT $HOLDFAST_EPOCH" >> said"#
-        let again = "\(script); [ -e tried ] || { touch tried; exit 75; }"
+        let again = "\(script); [ -e tried ] || { touch tried; exit 75; }; cat > received"
         #expect(try receiver.run(again, "--once").status == 0)
         let said = try receiver.text("said").split(separator: "\n").map(String.init)
         #expect(said.prefix(2) == ["eu 1 16 1 2", "eu 1 8 2 2"])
         #expect(said.last?.hasPrefix("eu ") == true && said.last?.contains(" 40 1 2") == true)
     }
 
-    @Test("replay does not wait for a command that reads nothing, nor for its background processes")
+    @Test("replay does not wait for the input that a command leaves, nor for its background processes")
     func unread() throws {
         let receiver = try CommandReceiver(1...1)
         let value = String(repeating: "x", count: 900_000)
         let line = #"{"origin":"us","incarnation":0,"sequence":2,"key":"k","value":"\#(value)"}"# + "\n"
         try receiver.store.run("append", "--region", "eu", input: line)
-        let outcome = try receiver.run("exec 0<&-; sleep 100 & echo $! >> left; exit 0", "--once", "--verbose")
+        let script = "[ -e left ] && exec cat > received; exec 3<&0; sleep 100 <&3 & echo $! > left"
+        let outcome = try receiver.run(script, "--once", "--verbose")
         #expect(outcome.status == 0, "\(outcome.errorOutput)")
         for process in try receiver.text("left").split(separator: "\n").compactMap({ Int32($0) }) {
             // The replay has ended before it.
@@ -156,7 +157,7 @@ import Testing
     @Test("the command gets only the three standard descriptors, and replay's signal settings do not apply to it")
     func inherited() throws {
         let receiver = try CommandReceiver(1...1)
-        let script = "ls /proc/self/fd > descriptors; grep -E 'Sig(Blk|Ign)' /proc/self/status > signals"
+        let script = "cat > in; ls /proc/self/fd > descriptors; grep -E 'Sig(Blk|Ign)' /proc/self/status > signals"
         #expect(try receiver.run(script, "--once").status == 0)
         // `ls` itself has the fourth one open, for the directory that it lists.
         #expect(try receiver.text("descriptors") == "0\n1\n2\n3\n")
@@ -248,7 +249,7 @@ import Testing
         #expect(try receiver.store.statistics("eu")["headPosition"] as? Int == 7)
         #expect(try Tool.run(arguments + options).status == 1)
         try receiver.store.run("region resume", "eu")
-        #expect(try receiver.run("true", "--once").status == 0)
+        #expect(try receiver.run("cat > received", "--once").status == 0)
         #expect(try receiver.run("false", "--once").status == 0, "nothing is left to be refused")
     }
 

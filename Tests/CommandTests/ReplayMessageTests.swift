@@ -149,13 +149,13 @@ import Testing
         #expect(failure["reason"] as? String == "the command ended with exit 75")
         #expect(failure["first"] as? Int == 1)
         #expect(try receiver.store.statistics("eu")["entries"] as? Int == 20)
-        #expect(try receiver.run("true", "--once", "--give-up-after", "1h").status == 0)
+        #expect(try receiver.run("cat > received", "--once", "--give-up-after", "1h").status == 0)
         #expect(try receiver.run("true", "--once", "--give-up-after", "0s").status == 64)
     }
 
     @Test("replay reports the first failure, and later ones less and less often") func failures() throws {
         let receiver = try CommandReceiver(1...5)
-        let script = "echo >> runs; [ $(wc -l < runs) -gt 40 ] && exit 0; echo \"run $(wc -l < runs)\" >&2; exit 75"
+        let script = "echo >> runs; [ $(wc -l < runs) -gt 40 ] && exec cat; echo \"run $(wc -l < runs)\" >&2; exit 75"
         let outcome = try receiver.run(script, "--once")
         #expect(outcome.status == 0)
         let failures = outcome.errorOutput.split(separator: "\n").filter { $0.contains("unavailable after") }
@@ -207,7 +207,7 @@ import Testing
     @Test("replay says why it killed a command, and uses the singular for one entry") func words() throws {
         let receiver = try CommandReceiver(1...1)
         try receiver.store.run("region replay", "eu", "--timeout", "300ms", "--attempts-max", "1")
-        let outcome = try receiver.run("[ -e tried ] && exit; touch tried; exec sleep 100", "--once")
+        let outcome = try receiver.run("[ -e tried ] && exec cat; touch tried; exec sleep 100", "--once")
         #expect(outcome.errorOutput.contains("it took longer than 'region replay --timeout' allows"))
         #expect(!outcome.errorOutput.contains("cancelled"))
         #expect(outcome.errorOutput.contains("1 entry in 1 batch; the queue is empty. Could not be reached: 1 time."))

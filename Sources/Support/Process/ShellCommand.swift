@@ -1,4 +1,3 @@
-private import Glibc
 package import HoldfastPlatform
 
 /// A command for `/bin/sh`, which runs in its own process group.
@@ -10,8 +9,6 @@ package struct ShellCommand: Sendable {
         /// The last non-empty line on the command's standard error, at most ``ShellCommand/lineMax`` bytes.
         package var lastLine: [UInt8]
         /// How many bytes of standard input the command read, including any that it only buffered and never used.
-        ///
-        /// Input that a program reads by opening `/dev/stdin` itself does not count.
         package var inputRead: Int
     }
 
@@ -35,10 +32,9 @@ package struct ShellCommand: Sendable {
 
     /// Runs the command, and returns when its shell has ended.
     ///
-    /// Standard input is a file in memory with the complete `input`, so the command can ignore it or read it twice, and
-    /// it stays available if this process ends. Standard output is inherited; other descriptors are not. If the task is
-    /// cancelled, every process of the group is killed. Background processes of the shell continue, also after this
-    /// process has ended.
+    /// Standard input is a pipe, which supplies the complete `input` even if this process ends. Standard output is
+    /// inherited; other descriptors are not. If the task is cancelled, every process of the group is killed. Background
+    /// processes of the shell continue, also after this process has ended.
     ///
     /// - Parameter errorOutput: Called on a separate thread with the command's output on standard error.
     /// - Returns: The command's result.
@@ -70,14 +66,15 @@ package struct ShellCommand: Sendable {
     // MARK: On the thread that monitors the command
 
     private func run(_ stop: File, _ errorOutput: ([UInt8]) -> Void) throws(SystemError) -> Outcome {
-        let (process, standardError, standardInput) = try start()
+        let standardInput = try CommandInput(input)
+        let (process, standardError) = try start(reading: standardInput.reader)
         var lastLine = LastLine()
         var isStopped = false
         var hasErrors = true
         while true {
             let wanted = [hasErrors ? standardError : nil, isStopped ? nil : stop, process.ended]
             // Without a descriptor for the process, check every 20 ms whether it has ended.
-            let ready = File.wait(toRead: wanted, milliseconds: process.ended == nil ? 20 : -1)
+            let ready = try standardInput.feed(untilReadable: wanted, milliseconds: process.ended == nil ? 20 : -1)
             if ready[1], !isStopped {
                 isStopped = true
                 process.kill()
@@ -92,9 +89,7 @@ package struct ShellCommand: Sendable {
                 left -= 1
             }
             if hasErrors { drainInBackground(standardError) }
-            // The input file's offset is shared with all processes of the command, so it shows how much they have read.
-            let read = lseek(standardInput.descriptor, 0, SEEK_CUR)
-            return Outcome(ending: ending, lastLine: lastLine.bytes, inputRead: max(0, Int(read)))
+            return Outcome(ending: ending, lastLine: lastLine.bytes, inputRead: try standardInput.bytesRead())
         }
     }
 
@@ -117,9 +112,9 @@ package struct ShellCommand: Sendable {
         return true
     }
 
-    private func start() throws(SystemError) -> (process: ChildProcess, standardError: File, standardInput: File) {
+    private func start(reading standardInput: File) throws(SystemError) -> (process: ChildProcess, standardError: File)
+    {
         let standardError = try File.pipe("standard error")
-        let standardInput = try File.inMemory("batch", holding: input)
         let process = try ChildProcess(
             "/bin/sh",
             ["-c", text],
@@ -127,7 +122,7 @@ package struct ShellCommand: Sendable {
             standardInput: standardInput,
             standardError: standardError.write
         )
-        return (process, standardError.read, standardInput)
+        return (process, standardError.read)
     }
 }
 

@@ -1,4 +1,5 @@
 import ArgumentParser
+import HTTPTransport
 import HoldfastCore
 import HoldfastPlatform
 import HoldfastTextFormats
@@ -110,11 +111,14 @@ struct Append: AsyncParsableCommand {
         }
     }
 
+    /// Whether `holdfast replay --exec` supplies the input, which it keeps after a failure, so that it needs no saving.
+    static var isRunByReplay: Bool { System.variable(DeliveryPath.variable) != nil }
+
     /// Saves piped input after the command line failed to parse, and returns the error with the file's path added.
     static func savingInput(after error: any Error, _ arguments: [String]) -> any Error {
         // If an argument names a file, standard input may belong to the calling script, and must not be consumed.
         let namesFile = arguments.dropFirst().contains { FileSystem.exists($0) && !FileSystem.isDirectory($0) }
-        guard !namesFile, var source = try? ObjectReader(nil), source.isStream else { return error }
+        guard !namesFile, !isRunByReplay, var source = try? ObjectReader(nil), source.isStream else { return error }
         var failure = HoldfastTool.failure(for: error)
         let unqueued = UnqueuedInput()
         unqueued.addRest(of: &source, hasEntries: false, waits: !arguments.contains("--print-acks"))

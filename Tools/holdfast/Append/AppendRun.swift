@@ -269,7 +269,7 @@ final class AppendRun {
             interrupted = Interrupted(by: signal, commits.progressText, [("committed", commits.committed.json)])
             failure = interrupted?.failure ?? failure
         }
-        if isStream {
+        if isStream, !Append.isRunByReplay {
             for object in commits.uncommitted + (current.map { [$0] } ?? []) { unqueued.add(object) }
             let waits = !command.printAcks && (interrupted == nil || decoder.wasEntry)
             unqueued.addRest(of: &source, hasEntries: decoder.wasEntry, waits: waits)

@@ -33,21 +33,21 @@ struct Replay: AsyncParsableCommand {
             With --exec, a command is started for each batch, and receives the same JSON lines on its standard input. \
             Its exit code determines what happens next:
 
-              0            delivered: the entries are removed from the queue
+              0            delivered, if the command has read all of its input
               75, 126, 127, 255, or a signal
                            the region is unreachable (ssh uses 255): the batch is retried
               any other    refused; the last line on standard error is the reason
 
             An exit code above 128, with which a shell reports a signal, counts as a signal. --unreachable-exit adds \
-            further codes that mean 'unreachable'. The command must read all of its input: if it reads only a part and \
-            exits with 0, the send has failed. Input that the command has buffered counts as read. The command always \
-            receives the whole batch, even if 'holdfast' exits first. It inherits the standard output of 'holdfast', \
-            and its environment contains HOLDFAST_REGION, HOLDFAST_FIRST and HOLDFAST_THROUGH (the first and last \
-            position of the batch), HOLDFAST_ATTEMPT, HOLDFAST_EPOCH and HOLDFAST_VIA (the sending queue).
+            further codes that mean 'unreachable'. The input is a pipe, which the command must read to its end: if it \
+            exits with 0 before that, the send has failed, and is retried. The command always receives the whole \
+            batch, even if 'holdfast' exits first. It inherits the standard output of 'holdfast', and its environment \
+            contains HOLDFAST_REGION, HOLDFAST_FIRST and HOLDFAST_THROUGH (the first and last position of the batch), \
+            HOLDFAST_ATTEMPT, HOLDFAST_EPOCH and HOLDFAST_VIA (the sending queue).
 
-            'holdfast append' recognises a delivery by HOLDFAST_VIA, so pass that variable on through ssh or sudo. It \
-            then refuses to put the batch back into the sending queue. Any earlier queue of the writes would skip them \
-            as duplicates, so return them there with 'append --as-new'.
+            'holdfast append' recognises a delivery by HOLDFAST_VIA, so pass that variable on through ssh or sudo. A \
+            queue that has had the writes before ignores them as duplicates, so return them there with 'append \
+            --as-new'. Without that flag, the sending queue and the store that has numbered the writes refuse them.
 
             A send that exceeds 'region replay --timeout' is cancelled and retried; an --exec command is killed \
             together with its children. A batch is also sent again if its response was lost, so the receiver must \
@@ -78,13 +78,6 @@ struct Replay: AsyncParsableCommand {
               holdfast replay ./store --region eu --once --exec 'ssh eu apply-writes'
               holdfast replay ./store --region eu --once --exec \\
                 'ssh eu HOLDFAST_VIA=$HOLDFAST_VIA holdfast append store --region eu'
-
-            With curl, for features that --post does not have, such as a Unix socket:
-              holdfast replay ./store --region eu --once --exec '
-                set -- -so /dev/null -w "%{http_code}" --data-binary @-;
-                set -- "$@" -H "Holdfast-Via: $HOLDFAST_VIA";
-                case $(curl "$@" https://eu.example/writes || echo 000) in 2??) ;;
-                400|409|413|422|500) exit 1 ;; *) exit 75 ;; esac'
             """
     )
 

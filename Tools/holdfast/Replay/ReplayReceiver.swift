@@ -44,8 +44,6 @@ final class ReplayReceiver: Sendable {
         var isOutputClosed = false
         /// Why sending has stopped, if the region has moved to another address.
         var misdirected: String?
-        /// Whether the warning about a command that does not read its input was printed.
-        var hasWarnedOfUnreadInput = false
         /// The number of failed sends in total, and since the last success.
         var failures: UInt64 = 0
         var failuresInRow: UInt64 = 0
@@ -271,19 +269,14 @@ final class ReplayReceiver: Sendable {
             || transport.unreachableExit?.contains(code) ?? false
     }
 
-    /// Throws if a command reported success without reading all of its input; a command that read nothing only causes a
-    /// warning.
+    /// Throws if a command reported success without reading all of its input.
     private func checkInputWasRead(_ read: Int, _ input: [UInt8]) throws {
         guard read > 0 else {
-            let hasReported = state.withLock { state in
-                defer { state.hasWarnedOfUnreadInput = true }
-                return state.hasWarnedOfUnreadInput
-            }
-            let text =
-                "The command ended with exit 0 without reading its standard input, and its entries count as received. "
-                + "That is correct only if the command opens /dev/stdin itself."
-            if !hasReported { report([("warning", text.json)], "\(region): \(text)") }
-            return
+            throw RegionUnavailable(
+                own: "the command ended with exit 0, but it had not read its standard input: pass that on, for example "
+                    + "with -i for docker or kubectl, and without -n for ssh",
+                isUnreachable: true
+            )
         }
         guard read < input.count else { return }
         let newline = UInt8(ascii: "\n")
