@@ -5,7 +5,7 @@ import json
 import os
 from unittest import mock
 
-from harness import DEPLOYMENT, Node, ProgramTest, tool, until, writes
+from harness import DEPLOYMENT, PROGRAMS, Node, ProgramTest, ask_socket, tool, until, writes
 from reverse_proxy import ReverseProxy
 
 
@@ -79,6 +79,56 @@ class ForwardingTest(ProgramTest):
             "move", edge.url, "--region", "eu", "--to-store", hub.url, "--as-new", "--force", "--yes"
         ).check_returncode()
         self.assertEqual((hub.queue("eu")["entries"], edge.queue("eu")["entries"]), (5, 0))
+
+    def test_a_store_refuses_its_own_writes_from_any_other_store(self) -> None:
+        def deliver(source: object, command: str) -> int:
+            return tool("replay", source, "--region", "eu", "--once", "--exec", command).returncode
+
+        local, replica = self.configured(self.local()), self.configured(self.replica())
+        append = f"{PROGRAMS}/holdfast append --region eu"
+        for node in local, replica:
+            spare = self.directory / f"spare-{node.port}"
+            tool("init", spare, "--local", "us", "--regions", "us,eu").check_returncode()
+            tool("region", "replay", spare, "eu", "--attempts-max", 1, "--exhausted", "halt").check_returncode()
+            node.post("/append?region=eu", [{"key": f"k{n}", "value": "v"} for n in range(5)])
+            batch = node.get("/batches?region=eu").text
+            # The spare has not numbered the writes, so it takes them any number of times.
+            for _ in range(2):
+                tool("append", spare, "--region", "eu", stdin=batch).check_returncode()
+            self.assertEqual(deliver(node.socket_directory, f"{append} {spare}"), 0)
+            for prefix, place in itertools.product(("", "env -u HOLDFAST_VIA"), (node.socket_directory, node.url)):
+                with self.subTest(prefix=prefix, place=place):
+                    command = f"TMPDIR={self.directory} {prefix} {append} {place} --format json 2>{spare}.error"
+                    self.assertEqual(deliver(spare, command), 1)
+                    self.assertIn("deliveryLoop", spare.with_suffix(".error").read_text())
+                    tool("region", "resume", spare, "eu").check_returncode()
+            response = node.ask("POST", "/append?region=eu", batch)
+            self.assertEqual((response.status, "--as-new" in response.text), (508, True))
+            self.assertEqual(deliver(spare, f"{append} {node.url} --as-new --force"), 0)
+            self.assertEqual(node.queue("eu")["entries"], 5)
+
+    def test_retries_with_a_stores_own_identities_are_no_loop(self) -> None:
+        for node in self.configured(self.local()), self.configured(self.replica()):
+            node.post("/append?region=eu", {"key": "k", "value": "v"})
+            batch, export = node.get("/batches?region=eu"), self.directory / "export"
+            export.write_text(batch.text)
+            write = {name: batch.lines[0][name] for name in ("origin", "incarnation", "sequence", "key")}
+            self.assertEqual(node.post("/append?region=eu", write | {"value": "v"}).json[0]["accepted"], 0)
+            tool("append", node.url, export, "--region", "eu").check_returncode()
+            # One queue forwards to another, and repeats its batch.
+            for _ in range(2):
+                node.post("/append?region=ap", batch.text)
+            command = f"{PROGRAMS}/holdfast append {node.url} --region ap"
+            tool("replay", node.socket_directory, "--region", "eu", "--once", "--exec", command).check_returncode()
+            self.assertEqual((node.queue("eu")["entries"], node.queue("ap")["entries"]), (0, 1))
+
+    def test_a_request_may_repeat_a_write_in_another_append(self) -> None:
+        first, second = map(json.loads, writes([1, 2]).splitlines())
+        lines = "".join(json.dumps(write) + "\n" for write in (first | {"continues": True}, second, first))
+        for node in self.configured(self.local()), self.configured(self.replica()):
+            node.post("/append?region=eu", lines)
+            ask_socket(node.socket_directory, 'append {"regions":["ap"]}\n' + lines)
+            self.assertEqual((node.queue("eu")["entries"], node.queue("ap")["entries"]), (2, 2))
 
     def test_a_loop_that_closes_after_its_nodes_were_checked_loses_nothing(self) -> None:
         (a, from_a), (b, from_b) = self.forwarder("a"), self.forwarder("b")

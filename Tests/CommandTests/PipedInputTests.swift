@@ -60,6 +60,42 @@ import Testing
         #expect(try queued("eu") == [1, 2, 3] && queued("ap").isEmpty && saved().isEmpty)
     }
 
+    @Test("an append that fails saves no batch that the replay keeps") func failedDelivery() async throws {
+        try store.run("append", "--region", "eu", input: ToolStore.lines(1...3))
+        try store.run("region replay", "eu", "--attempts-max", "1")
+        for options in ["--region mars", "--region ap --no-such-option"] {
+            _ = try await shell("holdfast replay $S --region eu --once --exec 'holdfast append $S \(options)'")
+            #expect(try queued("eu") == [1, 2, 3] && saved().isEmpty)
+            try store.run("region resume", "eu")
+        }
+    }
+
+    @Test("a store's own writes that a drain brings back are saved") func ownWrites() async throws {
+        try store.run("append", "--region", "eu", input: #"{"key":"k1","value":"v"}"#)
+        _ = try await shell("holdfast replay $S --region eu --once --exec 'holdfast append $S --region ap'")
+        let outcome = try await shell("holdfast drain $S --region ap | holdfast append $S --region eu")
+        #expect(outcome.status == 1 && outcome.errorOutput.contains("--as-new"), "\(outcome.errorOutput)")
+        #expect(try saved() == [1])
+    }
+
+    @Test("input for many regions is committed in smaller batches, which end between appends") func manyRegions() throws
+    {
+        let names = (1...100).map { "r\($0)" }
+        let path = store.directory.appending("wide")
+        _ = try Tool.run(["init", path, "--local", "r1", "--regions", names.joined(separator: ",")])
+        // A commit can hold 44 of these writes.
+        let value = String(repeating: "x", count: 60_000)
+        let lines = (1...60).map { #"{"key":"k\#($0)","value":"\#(value)","continues":\#($0 % 10 > 0)}"# }
+        let outcome = try Tool.run(
+            ["append", path, "--print-acks"] + names.flatMap { ["--region", $0] },
+            input: lines.joined(separator: "\n")
+        )
+        try #require(outcome.status == 0, "\(outcome.errorOutput)")
+        let ends = try outcome.lines.compactMap { try object($0)?["through"] as? Int }
+        #expect(ends.last == 60 && ends.allSatisfy { $0 % 10 == 0 }, "\(Set(ends))")
+        #expect(keys(in: try Tool.run(["records", path, "--region", "r100"]).output) == Array(1...60))
+    }
+
     @Test(
         "each drained write is queued or saved, whatever makes the append behind a filter fail",
         arguments: Rounds.quarter([

@@ -9,7 +9,8 @@ internal import HoldfastServerCore
 /// names its queue in `Holdfast-Via`, which reveals a direct loop. To find a longer one, the node adds its own queue to
 /// that path, and sends it to its own receiver in a probe. Each node on the way does the same. Nothing is stored, so
 /// the check works on every replica, and after restarts and changes of address. A move can close a loop too, by handing
-/// writes to a queue that forwards them to their source.
+/// writes to a queue that forwards them to their source. Writes that this store has numbered need no path, because
+/// their origin shows that they have returned.
 final class LoopDetector: Sendable {
     /// The number of queues after which a probe is no longer forwarded.
     private static let pathLengthMax = 16
@@ -44,12 +45,25 @@ final class LoopDetector: Sendable {
         return receipts
     }
 
-    /// Throws if a move has taken any of the delivered `writes` that a queue has ignored as duplicates, or may be about
-    /// to.
-    func checkNotMoved(_ writes: [OutstandingWrite], _ receipt: AppendReceipt, of backend: any Backend) async throws {
+    /// Throws if any of the delivered `writes` that a queue has ignored as duplicates began in this store, or if a move
+    /// has taken them or may be about to.
+    func checkIsNoReturn(
+        _ writes: [OutstandingWrite],
+        _ receipt: AppendReceipt,
+        from source: DeliverySource,
+        of backend: any Backend
+    ) async throws {
         guard !receipt.duplicates.isEmpty else { return }
         let (region, duplicates) = (receipt.region, receipt.duplicates.map { writes[$0].identity })
-        let isMoved = try await backend.requireTarget().store.read { (view) throws(HoldfastError) in
+        let store = try backend.requireTarget().store
+        let queues = try await store.read { (view) throws(HoldfastError) in
+            Dictionary(uniqueKeysWithValues: try view.regionRows().map { ($0.0, $0.1.number) })
+        }
+        for origin in Set(duplicates.map(\.origin))
+        where source.returnsWrite(of: origin, to: region, in: store.storeID, queues: queues) {
+            throw BadRequest(DeliverySource.returnText(region), 508, DeliveryPath.loopCode)
+        }
+        let isMoved = try await store.read { (view) throws(HoldfastError) in
             guard let row = try view.regionRow(region) else { return false }
             let kept = view.retainedChanges()
             return kept.moves(outOf: row.number).contains { $0.positions.upperBound >= row.headPosition }

@@ -19,8 +19,8 @@ struct Append: AsyncParsableCommand {
             or /var/tmp, and the error gives its path. While the pipe is idle, other processes can use the store.
 
             A queue remembers the identities of the writes that 'drain' has removed, and treats them as duplicates. If \
-            you append such writes, the command saves them to a file in the same way and fails. To queue them again, \
-            use --as-new.
+            you append such writes, the command saves them to a file in the same way and fails. It also fails if \
+            its standard input brings back writes that this store has numbered. To queue them again, use --as-new.
 
             Exported entries are refused if the queue has a write of the same key that is newer, or may be, or if the \
             region has already received other writes. --force skips that check.

@@ -13,8 +13,11 @@ final class AppendCommits {
         var duplicates: UInt64 = 0
         var dropped: UInt64 = 0
         var positions: ClosedRange<UInt64>?
+        /// The origins of the duplicates.
+        var duplicateOrigins: Set<RegionID> = []
 
-        fileprivate mutating func add(_ receipt: AppendReceipt) {
+        fileprivate mutating func add(_ receipt: AppendReceipt, for writes: [OutstandingWrite]) {
+            for index in receipt.duplicates where index < writes.count { duplicateOrigins.insert(writes[index].origin) }
             accepted += UInt64(receipt.accepted)
             duplicates += UInt64(receipt.duplicates.count)
             dropped += receipt.dropped
@@ -146,6 +149,7 @@ final class AppendCommits {
         let commit = Task { [appender, batch] in try await appender.commit(batch, to: access) }
         running.withLock { $0 = commit }
         submitted = (submitted.count + UInt64(count), batch.places.last)
+        submittedWrites = batch.known
         kept = (submitted: kept.next, next: [])
         batch = Batch()
         bytes = 0
@@ -192,6 +196,6 @@ final class AppendCommits {
         }
         (kept.submitted, finished) = ([], submitted)
         if response.isPipeClosed { appender.printsAcks = false }
-        for index in totals.indices { totals[index].add(response.receipts[index]) }
+        for index in totals.indices { totals[index].add(response.receipts[index], for: submittedWrites) }
     }
 }

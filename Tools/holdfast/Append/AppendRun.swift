@@ -326,12 +326,12 @@ final class AppendRun {
     /// The region might then never receive those writes. The queues' `drained` counters are read only after the input
     /// has ended, because a `drain` that feeds the pipe removes its entries before it closes the pipe.
     private func checkDuplicates() throws {
-        guard unqueued.count > 0 else { return }
+        guard unqueued.count > 0 else { return try checkIsNoReturn() }
         let queues = try? command.argument.openReader().state().queues
         let drained = commits.totals.filter { total in
             total.duplicates > 0 && queues?.first { $0.region == total.region }?.drained != 0
         }.map(\.region)
-        guard !drained.isEmpty else { return unqueued.discard() }
+        guard !drained.isEmpty else { return try checkIsNoReturn() }
         var failure = Failure(
             .other,
             code: "drainedDuplicates",
@@ -342,6 +342,27 @@ final class AppendRun {
         )
         let path = unqueued.finish(reportingIn: &failure)
         failure.next = path.map { commandLine(for: $0, drained, asNew: true, force: false) }
+        throw failure
+    }
+
+    /// Throws if a delivery has brought this store's own writes back to a queue that has ignored them as duplicates.
+    private func checkIsNoReturn() throws {
+        // A named file is no delivery: it still exists afterwards, and an operator may append it twice.
+        let isDelivery = sender != nil || unqueued.count > 0 && (isStream || command.file ?? "-" == "-")
+        guard isDelivery, commits.totals.contains(where: { $0.duplicates > 0 }) else { return unqueued.discard() }
+        let state = try command.argument.openReader().state()
+        let queues = Dictionary(uniqueKeysWithValues: state.queues.map { ($0.region, $0.queue) })
+        let source = DeliverySource(path: sender, region: decoder.place?.region)
+        let returned = commits.totals.filter { total in
+            total.duplicateOrigins.contains {
+                source.returnsWrite(of: $0, to: total.region, in: state.superblock.store, queues: queues)
+            }
+        }.map(\.region)
+        guard let region = returned.first else { return unqueued.discard() }
+        var failure = Failure(.other, code: DeliveryPath.loopCode, DeliverySource.returnText(region))
+        if !isStream || Append.isRunByReplay { unqueued.discard() }
+        let path = unqueued.finish(reportingIn: &failure)
+        failure.next = path.map { commandLine(for: $0, returned, asNew: true, force: false) }
         throw failure
     }
 

@@ -58,8 +58,9 @@ extension NodeAPI {
         let receipts = try await loops.withLoopCheck(path, to: regions, of: backend) {
             try await append(areEntries ? Requeue() : nil)
         }
-        if areEntries, case .known(let known) = writes {
-            for receipt in receipts { try await loops.checkNotMoved(known, receipt, of: backend) }
+        if areEntries || path != nil, case .known(let known) = writes {
+            let source = DeliverySource(path: path, region: decoder.place?.region)
+            for receipt in receipts { try await loops.checkIsNoReturn(known, receipt, from: source, of: backend) }
         }
         var response = Self.response(receipts)
         response.receipt = decoder.place
