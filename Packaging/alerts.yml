@@ -73,7 +73,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Region {{ $labels.region }} needs a resynchronisation: it may be missing writes that are not in its queue."
+          summary: "Region {{ $labels.region }} needs a resynchronisation: it may be missing writes that are not in its queue. Follow the steps in 'holdfast help region clear-resync'."
           page: Runbook.md#a-region-needs-a-resync
 
       # A write for an unknown region marks no region, so HoldfastNeedsResync does not cover it.
@@ -97,7 +97,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The replay to {{ $labels.region }} is paused."
+          summary: "The replay to {{ $labels.region }} is paused. If the pause is for the region's resync, keep it until the copy is loaded and the mark is cleared."
           page: Runbook.md#a-replay-is-paused
 
       - alert: HoldfastAwaitsReadmission

@@ -31,7 +31,7 @@ public struct FailoverError: Error, Sendable, Hashable {
         public static var replayPending: Self { Self(.replayPending) }
         /// Writes for the region were dropped or damaged, so replay alone cannot bring it up to date.
         ///
-        /// Deliver the region's queue, copy the data to it, and clear the flag with `clearResync`; or use `force`.
+        /// Resynchronise the region, with the steps in the error's message; or use `force`.
         public static var needsResync: Self { Self(.needsResync) }
         /// The acting primary has changed since the caller read the epoch.
         ///
@@ -143,8 +143,8 @@ extension FailoverError {
         Self(
             code: .needsResync,
             message: "Region '\(region)' lacks writes that replay cannot deliver. With write-ahead replication, "
-                + "the replication status shows the repair. Otherwise deliver its queue, copy the data to it, and clear "
-                + "its resync mark\(advice)",
+                + "the replication status shows the repair. Otherwise resynchronise it\(advice) "
+                + ResyncAdvice.steps(region: region.rawValue),
             region: region
         )
     }

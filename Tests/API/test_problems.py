@@ -74,6 +74,8 @@ class ProblemTest(RestoringTest):
         node.park("ap", 1)
         node.post("/pause?region=us")
         self.reported(node, "awaitsReadmission paused noAddress sendsFail nearLimit deadLetters needsResync")
+        steps = re.findall(rf"holdfast region (\S+) '{node.url}' --region ap\)", node.get("/overview").text)
+        self.assertEqual(steps, ["pause", "clear-resync", "resume"])
 
     def test_a_total_limit_that_rejects_appends_while_it_is_two_thirds_full(self) -> None:
         node = self.local("--deployment", "us,eu,ap")

@@ -72,12 +72,12 @@ import Testing
         for _ in 0..<3 {
             for region in ["us", "eu", "ap"] {
                 for found in try findings(store, "region \(region)") {
-                    guard let command = found.action.components(separatedBy: "Run: holdfast ").dropFirst().first else {
-                        continue
+                    for match in found.action.matches(of: /(?:Run: |\()holdfast ([^)]+)/) {
+                        let command = String(match.1)
+                        let outcome = try Tool.run(command.split(separator: " ").map(String.init))
+                        #expect(outcome.status == 0, "\(command): \(outcome.errorOutput)")
+                        commands.insert(command.replacing(" \(store.path)", with: ""))
                     }
-                    let outcome = try Tool.run(command.split(separator: " ").map(String.init))
-                    #expect(outcome.status == 0, "\(command): \(outcome.errorOutput)")
-                    commands.insert(command.replacing(" \(store.path)", with: ""))
                 }
             }
         }

@@ -56,7 +56,7 @@ import Testing
         let none = try store.run("lost", "--values", "none", "--format", "jsonl").output
         #expect(!none.contains("blockHash") && none.contains(#""blockKept":true"#))
         let table = try store.run("lost", "--format", "table")
-        #expect(table.lines.count == 5)
+        #expect(table.lines.count == 6 && table.lines[5].hasPrefix("A resync has five steps."))
         #expect(table.lines[0].hasPrefix("region  queue  first  through  entries"))
     }
 

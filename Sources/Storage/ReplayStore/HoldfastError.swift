@@ -43,7 +43,7 @@ public struct HoldfastError: Error, Sendable, Hashable {
         public static var replayPending: Self { Self(.replayPending) }
         /// Writes for the region were dropped or damaged.
         ///
-        /// Nothing changed. Deliver the region's queue, then copy the data to it, and then clear its resync mark.
+        /// Nothing changed. Follow 'A region needs a resync' in Documentation/Runbook.md.
         public static var needsResync: Self { Self(.needsResync) }
         /// The caller's epoch is out of date because the acting primary has changed.
         ///

@@ -108,7 +108,7 @@ extension Diagnostics {
                 + "any others became this region's dead letters.",
             queue.dead > 0 && !status.role.isActingPrimary
                 ? "Repeat the dead letters that you still want through the primary, drop them all, and then replace "
-                    + "this region's data with a copy."
+                    + "this region's data with a copy, with \(ResyncAdvice.reference)."
                 : "Compare the regions' data, unless all your writes can be applied in any order."
         )
     }
@@ -121,8 +121,9 @@ extension Diagnostics {
             let message =
                 "Writes for this region are missing, so replay alone cannot bring it up to date. "
                 + "No failover chooses it."
-            let action = advice("region clear-resync", "--region \(queue.region)", state)
-            warn(queue, message, "Let it receive its queue, and then copy the data to it. \(action)")
+            // Only its node can change a replica's store.
+            let place = isServed || state.superblock.mode == .local ? shellQuoted(store) : "URL"
+            warn(queue, message, ResyncAdvice.steps(store: place, region: queue.region.rawValue))
         }
         let gone = [
             ("dropped (by a limit or an operator)", queue.dropped), ("lost to damage", queue.lost),
@@ -189,10 +190,11 @@ extension Diagnostics {
     private mutating func explainPause(_ queue: QueueStatistics, _ state: StoreState, _ error: String?) {
         let why = queue.pauseReason.isEmpty ? "" : " (\(queue.pauseReason))"
         let until = queue.pausedUntil.map { " until \($0.text)" } ?? ""
+        let caution = queue.needsResync ? "\(ResyncAdvice.keepPause) " : ""
         warn(
             queue,
             "Replay to this region is paused\(until)\(why)." + (error.map { " The last error: \($0)." } ?? ""),
-            advice("region resume", "--region \(queue.region)", state)
+            caution + advice("region resume", "--region \(queue.region)", state)
         )
     }
 

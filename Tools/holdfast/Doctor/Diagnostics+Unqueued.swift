@@ -15,9 +15,9 @@ extension Diagnostics {
             if state?.machine.leases.awaitsPrimary == true {
                 steps.append("Name the primary before you go on, because the first mark that you clear chooses it.")
             }
-            steps.append("The region must have received its queue before the copy.")
-            let condition = isServed ? "" : ", while the member is running and serves its control socket"
-            steps.append("Then remove this record\(condition). Run: holdfast region clear-resync \(arguments)")
+            steps.append(ResyncAdvice.steps(store: member, region: "\(record.region)"))
+            let condition = isServed ? "" : ", and needs a running member that serves its control socket"
+            steps.append("Step 4 also removes this record, even for an unknown region\(condition).")
             addFinding(.warn, check: "unqueued writes", message: "\(record).", action: steps.joined(separator: " "))
         }
     }
@@ -26,9 +26,9 @@ extension Diagnostics {
     private static func repair(of record: UnqueuedWrites, _ state: StoreState?, add: String) -> String {
         guard record.region != RaftPlug.invalidRegion else {
             return "The application has passed a name that no region can have, which its log shows. Correct the "
-                + "application, and copy the data to the region that should have received it."
+                + "application, and resynchronise the region that should have received it."
         }
-        guard let state else { return "Configure the deployment, and copy the data to the region." }
+        guard let state else { return "Configure the deployment, and resynchronise the region." }
         guard state.wal == nil else {
             return "Stop the application from queueing writes with its own entries, and repeat the missing writes "
                 + "through write-ahead replication."
@@ -36,8 +36,8 @@ extension Diagnostics {
         let regions = state.queues.map(\.region)
         guard regions.contains(record.region) else {
             return "The regions are \(regions.text). If the name is misspelt or obsolete, correct the application; if "
-                + "the region is new, add it (\(add)). Copy the data to the region that should have received it."
+                + "the region is new, add it (\(add)). Resynchronise the region that should have received it."
         }
-        return "Make the application check each append before it proposes the entry, and copy the data to the region."
+        return "Make the application check each append before it proposes the entry, and resynchronise the region."
     }
 }

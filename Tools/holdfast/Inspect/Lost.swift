@@ -52,7 +52,11 @@ struct Lost: ParsableCommand {
         // A removed region can still have records of lost entries, so check that the region exists only if none were
         // listed. `withSnapshot(at:)` throws for an unknown region.
         if let region, printer.count == 0, unqueued.isEmpty { try reader.withSnapshot(at: region) { _, _ in } }
-        try printer.end(empty: printer.count == 0 ? emptyText(reader, explained: unqueued.map(\.region)) : "")
+        let marked = markedRegions(reader)
+        try printer.end(
+            empty: emptyText(marked, explained: unqueued.map(\.region)),
+            notes: resyncSteps(for: marked, reader)
+        )
         for record in unqueued { HoldfastTool.warn("\(record).") }
         if let damaged {
             throw Failure.damaged(
@@ -63,16 +67,28 @@ struct Lost: ParsableCommand {
         }
     }
 
+    private func markedRegions(_ reader: StoreReader) -> [RegionID] {
+        let rows = try? reader.withSnapshot { (view) throws(HoldfastError) in try view.regionRows() }
+        return (rows ?? []).filter { name, row in row.needsResync && (region == nil || name == region) }.map(\.0)
+    }
+
+    private func resyncSteps(for marked: [RegionID], _ reader: StoreReader) -> [String] {
+        // Write-ahead replication ends a mark by itself, and while a primary is awaited, clearing a mark names it.
+        guard let first = marked.first, let state = try? reader.state(), state.wal == nil,
+            !state.machine.leases.awaitsPrimary
+        else { return [] }
+        return [
+            ResyncAdvice.steps(store: shellQuoted(argument.store), region: marked.count == 1 ? "\(first)" : "REGION")
+        ]
+    }
+
     /// The message for an empty list, which warns if a region needs a resync although no loss is recorded.
     ///
     /// That happens after a move, and in a restored store.
     ///
     /// `explained`: The regions with unqueued writes, which are a known cause of their marks.
-    private func emptyText(_ reader: StoreReader, explained: [RegionID]) -> String {
-        let rows = try? reader.withSnapshot { (view) throws(HoldfastError) in try view.regionRows() }
-        let marked = (rows ?? []).filter { name, row in
-            row.needsResync && (region == nil || name == region) && !explained.contains(name)
-        }.map { "'\($0.0)'" }
+    private func emptyText(_ marked: [RegionID], explained: [RegionID]) -> String {
+        let marked = marked.filter { !explained.contains($0) }.map { "'\($0)'" }
         guard !marked.isEmpty else { return explained.isEmpty ? "Nothing was lost." : "No queued entry was lost." }
         return """
             No lost entries are recorded, but a resync is needed for \(marked.joined(separator: ", ")). Two kinds of \

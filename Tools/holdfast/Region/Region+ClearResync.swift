@@ -7,9 +7,11 @@ extension Region {
             commandName: "clear-resync",
             abstract: "Clear a region's needsResync flag after you have restored its missing writes.",
             discussion: """
-                First let the region receive its queue, then copy the data to it, and then clear the flag. The \
-                command is refused while entries are queued that can be older than the missing writes, because they \
-                would overwrite the copy.
+                \(ResyncAdvice.steps())
+
+                Without the pause, the copy would overwrite the writes that are delivered meanwhile. The command is \
+                refused while entries are queued that can be older than the missing writes, because they would \
+                overwrite the copy.
 
                 After a restore, all regions can have the flag, and none gets a lease. The first region whose flag \
                 you clear then becomes the primary, so begin with the one that has the newest data.

@@ -7,8 +7,9 @@ extension Region {
             commandName: "mark-resync",
             abstract: "Set the needsResync flag of a region that has lost data.",
             discussion: """
-                The region still receives its queue, but no failover chooses it, and it cannot be readmitted. Let it \
-                receive the queued entries, then copy the data to it, and then run 'region clear-resync'.
+                The region still receives its queue, but no failover chooses it, and it cannot be readmitted.
+
+                \(ResyncAdvice.steps())
 
                 Example:
                   holdfast region mark-resync ./store --region eu-west-1

@@ -83,7 +83,7 @@ struct Region: ParsableCommand {
                 ]
             }
             if pending.needsResync {
-                let resync = "yes: writes for this region are missing; deliver its queue, then copy the data to it"
+                let resync = "yes: writes for this region are missing; follow \(ResyncAdvice.reference)"
                 fields.append(Field(text: "needs resync", resync))
             }
             try format.forObject.print(fields)

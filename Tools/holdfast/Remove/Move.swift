@@ -226,8 +226,7 @@ struct Move: AsyncParsableCommand, Interruptible {
     /// The fields of the result that say what the source's region lacks, and how its dead letters can follow.
     private func sourceFields(isMarked: Bool, dead: UInt64) -> [Field] {
         let place = "\(shellQuoted(argument.store)) --region \(region)"
-        let consequence =
-            "It is marked as needing a resync; once it has them, run: holdfast region clear-resync \(place)"
+        let consequence = "It is marked as needing a resync; follow \(ResyncAdvice.reference)"
         let retry = "To move the dead letters too, run this and then move again: holdfast dlq retry \(place) --all"
         return [
             Field("sourceNeedsResync", true, as: "source", "'\(region)' lacks the moved writes. \(consequence)")

@@ -180,9 +180,10 @@ struct Replay: AsyncParsableCommand {
         case .outputClosed:
             guard left > 0 else { return nil }
             return Failure(.ioFailed, code: "outputClosed", "The replay has ended, because its output was closed.")
-        case .paused(let reason):
-            let why = reason.isEmpty ? "" : ": \(printable(reason))"
-            let text = "The replay to region '\(region)' is paused\(why)."
+        case .paused(let pause):
+            let why = pause.reason.isEmpty ? "" : ": \(printable(pause.reason))"
+            let caution = pause.needsResync ? " \(ResyncAdvice.keepPause)" : ""
+            let text = "The replay to region '\(region)' is paused\(why).\(caution)"
             return Failure(.other, code: "paused", text, next: "holdfast region resume \(store) --region \(region)")
         case .misdirected(let reason):
             let text = "Sending has stopped for region '\(region)': \(printable(reason))"

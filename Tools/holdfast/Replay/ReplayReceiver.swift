@@ -327,9 +327,10 @@ final class ReplayReceiver: Sendable {
     /// Reports that sending is paused.
     func report(_ pause: ReplayRun.Pause) {
         let why = pause.reason.isEmpty ? "" : ": \(printable(pause.reason))"
+        let caution = pause.needsResync ? "\(ResyncAdvice.keepPause) " : ""
         let then =
             pause.until.map { "It resumes at \($0.text)." }
-            ?? "To resume: holdfast region resume \(shellQuoted(turns.path)) --region \(region)"
+            ?? "\(caution)To resume: holdfast region resume \(shellQuoted(turns.path)) --region \(region)"
         let fields = [
             Field(json: "paused", true), Field(json: "pauseReason", pause.reason).inJSON(if: !pause.reason.isEmpty),
             Field(json: "pausedUntilMs", pause.until).unlessNull,

@@ -5,7 +5,7 @@ import HoldfastPlatform
 final class ReplayRun: Sendable {
     enum End: Sendable {
         case empty
-        case paused(String)
+        case paused(Pause)
         /// The `ReplayService` has shut down; the value is the signal that caused this, if there was one.
         case signalled(CInt?)
         case cancelled
@@ -127,7 +127,7 @@ final class ReplayRun: Sendable {
             if once, queue.entries == 0 { return .stop(.empty) }
             if let error = fatalStoreError(&trouble) { return .stop(.storeFailed(error)) }
             let pause = Pause(queue, now: turns.now)
-            if once, let pause { return .stop(.paused(pause.reason)) }
+            if once, let pause { return .stop(.paused(pause)) }
             if let pause, pause != reportedPause { receiver.report(pause) }
             reportedPause = pause
             let now = System.monotonicNanoseconds
@@ -180,12 +180,14 @@ final class ReplayRun: Sendable {
     struct Pause: Sendable, Equatable {
         var reason: String
         var until: Timestamp?
+        var needsResync: Bool
 
         /// Returns nil where the replay is not paused, or the pause has expired and the service is about to end it.
         init?(_ queue: QueueStatistics, now: Timestamp) {
             guard queue.isPaused, queue.pausedUntil.map({ $0 > now }) ?? true else { return nil }
             reason = queue.pauseReason
             until = queue.pausedUntil
+            needsResync = queue.needsResync
         }
     }
 }

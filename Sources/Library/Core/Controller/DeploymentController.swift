@@ -124,8 +124,8 @@ public protocol DeploymentController: Sendable {
 
     /// Replaces the configuration of the deployment, and adds and removes regions accordingly.
     ///
-    /// A new region starts with the mark `needsResync` if the deployment has ever accepted a write. Copy the data to
-    /// it, and then call ``clearResync(_:force:)``.
+    /// A new region starts with the mark `needsResync` if the deployment has ever accepted a write;
+    /// ``clearResync(_:force:)`` has the steps that bring it up to date.
     ///
     /// Removing a region also removes its queue. If the queue still has entries or dead letters, this needs `force`.
     /// They are lost then, and the store keeps only their number and their positions.
@@ -181,7 +181,9 @@ public protocol DeploymentController: Sendable {
     /// Clears the resync flag of a region, after the region has been brought up to date by other means.
     ///
     /// The flag means that the region is missing writes that replay cannot deliver. Neither a promotion nor a forced
-    /// readmission clears it. Deliver the region's queue first, then copy the data, and then clear the flag.
+    /// readmission clears it. Let the entries from before the mark be delivered, pause the replay, and let the batches
+    /// in flight end. Only then take a copy of the primary's data, load it into the region, clear the flag, and resume.
+    /// Without the pause, a copy outside the queue overwrites the writes that are delivered meanwhile.
     ///
     /// - Parameters:
     ///   - region: The region.

@@ -44,8 +44,8 @@ extension ControlTarget {
             code: .needsResync,
             message:
                 "The outbox of region '\(region)' was emptied or rolled back, so the region is marked, and gets no "
-                + "lease. Fail over if it is the primary, deliver its queue, copy the data to it, and run 'holdfast "
-                + "region clear-resync STORE --region \(region)' on the controller. After a shard split, add --force.",
+                + "lease. Fail over if it is the primary, and resynchronise it on the controller. "
+                + "\(ResyncAdvice.steps(region: region.rawValue)) After a shard split, clear the mark with --force.",
             region: region
         )
     }

@@ -38,7 +38,7 @@ extension HoldfastError {
         Self(
             code: .replayPending,
             message: "Write-ahead replication cannot start, because region '\(region)' lacks earlier writes. Nothing "
-                + "was changed. Copy the data to it, and run 'holdfast region clear-resync STORE --region \(region)'.",
+                + "was changed. \(ResyncAdvice.steps(region: region.rawValue))",
             region: region
         )
     }

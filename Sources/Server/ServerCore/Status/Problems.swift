@@ -254,11 +254,10 @@ extension ClusterStatus {
 
     private func pauseProblem(_ region: Region, _ address: String) -> Problem {
         let reason = region.pauseReason.isEmpty ? "no reason was given" : region.pauseReason
-        return Problem(
-            .paused,
-            text: "The replay to \(region.region) is paused, and \(region.queued("waits", "wait")): \(reason)",
-            next: "curl -d '' \(shellQuoted(address + "/resume?region=\(region.region)"))"
-        )
+        let text = "The replay to \(region.region) is paused, and \(region.queued("waits", "wait")): \(reason)"
+        let command = "curl -d '' \(shellQuoted(address + "/resume?region=\(region.region)"))"
+        guard region.needsResync else { return Problem(.paused, text: text, next: command) }
+        return Problem(.paused, text: text, advice: "\(ResyncAdvice.keepPause) To resume: \(command)")
     }
 
     private func noReceiverProblem(_ region: Region, _ address: String) -> Problem {
@@ -372,10 +371,8 @@ extension ClusterStatus {
     private func resyncProblem(_ region: Region, _ address: String) -> Problem {
         Problem(
             .needsResync,
-            text:
-                "Writes for \(region.region) are missing, so replay alone cannot bring it up to date. Let it "
-                + "receive its queue, then copy the data to it, and then:",
-            next: "curl -d '' \(shellQuoted(address + "/clear-resync?region=\(region.region)"))"
+            text: "Writes for \(region.region) are missing, so replay alone cannot bring it up to date.",
+            advice: ResyncAdvice.steps(store: shellQuoted(address), region: "\(region.region)")
         )
     }
 }

@@ -59,8 +59,9 @@ extension StoreTransaction {
             code: .replayPending,
             message:
                 "Region '\(region)' stays marked, because its queued entries before position \(hole) can be older than "
-                + "the writes that it lacks, and would overwrite a copy. Deliver them, copy the data after that, and "
-                + "then clear the mark. If your copy is queued behind them, use --force.",
+                + "the writes that it lacks, and would overwrite a copy. If your copy is queued behind them, use "
+                + "--force. Otherwise resume the replay if it is paused, and begin again. "
+                + ResyncAdvice.steps(region: region.rawValue),
             region: region
         )
         error.count = min(row.entries, hole - row.headPosition)

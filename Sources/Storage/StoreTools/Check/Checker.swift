@@ -229,9 +229,7 @@ struct Checker {
                 region: region,
                 positions: range.first...range.last,
                 severity: .warning,
-                action:
-                    "Let the region receive its queue, then copy the data to it, and then run "
-                    + "'holdfast region clear-resync STORE --region \(region)'."
+                action: "Resynchronise the region, with \(ResyncAdvice.reference)."
             )
         }
     }

@@ -35,7 +35,8 @@ extension HoldfastError {
         case .full where limit == .fileSize || !FileSystem.exists(path + "/data.mdb"): nil
         case .needsResync where (try? StoreLocation(path).openReader().superblock().hasWAL) == true:
             "holdfast replication status \(store)"
-        case .needsResync: region.map { "holdfast region clear-resync \(store) --region \($0)" }
+        // Do not suggest `clear-resync`, which is only one of the last steps.
+        case .needsResync: "holdfast doctor \(store)"
         case .full, .replayPending, .positionOutOfRange: "holdfast queues \(store)"
         // Suggest the same command with a long `--wait`, so that it runs once the other process closes the store.
         case .inUse where Advice.canForwardChanges: Advice.typedCommand(without: "--wait") + " --wait 1h"
