@@ -15,6 +15,7 @@
 #include <link.h>
 #include <pthread.h>
 #include <stdatomic.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -45,19 +46,43 @@ static size_t anchor_offset;
 static size_t block_size, image_size;
 static const void *image;
 
-static int find_block(struct dl_phdr_info *library, size_t info_size, void *anchor_address) {
-    (void)info_size;
-    uintptr_t offset = (uintptr_t)anchor_address - (uintptr_t)library->dlpi_tls_data;
+// The ELF ABI's function that locates a variable in the calling thread, and its argument. No header declares them.
+typedef struct {
+    unsigned long module, offset;
+} tls_index;
+extern void *__tls_get_addr(tls_index *index);
+
+static bool is_this_library(const struct dl_phdr_info *library) {
     for (int i = 0; i < library->dlpi_phnum; i++) {
         const ElfW(Phdr) *segment = &library->dlpi_phdr[i];
-        if (segment->p_type != PT_TLS || offset >= segment->p_memsz) continue;
-        anchor_offset = offset;
+        uintptr_t offset = (uintptr_t)&anchor_offset - (library->dlpi_addr + segment->p_vaddr);
+        if (segment->p_type == PT_LOAD && offset < segment->p_memsz) return true;
+    }
+    return false;
+}
+
+static int find_image(struct dl_phdr_info *library, size_t info_size, void *block_start) {
+    (void)info_size;
+    if (!is_this_library(library)) return 0;
+    for (int i = 0; i < library->dlpi_phnum; i++) {
+        const ElfW(Phdr) *segment = &library->dlpi_phdr[i];
+        if (segment->p_type != PT_TLS) continue;
+        ((tls_index *)block_start)->module = library->dlpi_tls_modid;
         block_size = segment->p_memsz;
         image_size = segment->p_filesz;
         image = (const void *)(library->dlpi_addr + segment->p_vaddr);
         return 1;
     }
     return 0;
+}
+
+// `dlpi_tls_data` cannot replace `__tls_get_addr`. With TLS descriptors, which are the default on arm64, dlopen may put
+// the block into glibc's static reserve, and that field is then null.
+static bool find_block(void) {
+    tls_index block_start = {0, 0};
+    if (!dl_iterate_phdr(find_image, &block_start)) return false;
+    anchor_offset = (uintptr_t)&anchor - (uintptr_t)__tls_get_addr(&block_start);
+    return anchor_offset < block_size;
 }
 
 static void set_up_child(void) {
@@ -69,5 +94,7 @@ static void set_up_child(void) {
 
 // The child cannot search for the block itself, because another thread may have held the loader's lock at the fork.
 __attribute__((constructor)) static void prepare_for_forks(void) {
-    if (!dl_iterate_phdr(find_block, &anchor) || pthread_atfork(NULL, NULL, set_up_child) != 0) abort();
+    if (find_block() && pthread_atfork(NULL, NULL, set_up_child) == 0) return;
+    fputs("libholdfast cannot register the handler that resets its thread-local variables after a fork.\n", stderr);
+    abort();
 }

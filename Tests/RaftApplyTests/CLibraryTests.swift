@@ -63,6 +63,22 @@ import Testing
         try await run("cc \(Self.strict) -pthread -o guest '\(source)' \(Self.flags) && ./guest \(scenario)")
     }
 
+    /// glibc puts a small block into its static reserve, and allocates a large one for each thread.
+    @Test("a fork resets the thread-local variables after dlopen, also with TLS descriptors", arguments: [8, 100_000])
+    func loader(runtimeBytes: Int) async throws {
+        let (source, handler) = (Tool.source("Tests/CLibrary/loader.c"), Tool.source("Sources/CHoldfast/fork.c"))
+        #if arch(x86_64)
+        let dialects = ["gnu", "gnu2"]
+        #else
+        let dialects = ["trad", "desc"]
+        #endif
+        try await run("cc \(Self.strict) -pthread -o loader '\(source.path)' -ldl")
+        for dialect in dialects {
+            let options = "-O2 -fPIC -shared -pthread -mtls-dialect=\(dialect) -DRUNTIME_BYTES=\(runtimeBytes)"
+            try await run("gcc \(options) -o library.so '\(handler.path)' '\(source.path)' && ./loader")
+        }
+    }
+
     @Test("the header compiles and links as C and as C++", arguments: ["cc -x c -std=c99", "clang -x c++ -std=c++11"])
     func header(compiler: String) async throws {
         let source = "#include <holdfast.h>\nint main(void) { return !holdfast_version(); }"
