@@ -19,7 +19,10 @@ package struct Continuations: Sendable, Hashable {
         high = ~(UInt128.max << max(0, count - 128))
     }
 
-    package init(_ flags: some Sequence<Bool>) {
+    /// Creates a value from one flag for each entry.
+    ///
+    /// It takes an array, because a generic initialiser would not be specialised for callers in other modules.
+    package init(_ flags: [Bool]) {
         for (index, flag) in flags.enumerated() where flag { self[index] = true }
     }
 

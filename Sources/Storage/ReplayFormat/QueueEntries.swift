@@ -37,7 +37,7 @@ public struct QueueEntries: Sendable, Equatable, RandomAccessCollection {
                 .prefix { entry, offset in entry.position &- first == offset }.map(\.0)
             let (writes, times) = (run.map(\.write), run.map(\.enqueuedAt))
             let frame = FrameEntries(writes.span, enqueuedAt: times.span)
-            let continuations = Continuations(run.lazy.map(\.continues))
+            let continuations = Continuations(run.map(\.continues))
             parts.append(Part(entries: frame, start: 0, index: endIndex, position: first, continuations: continuations))
             endIndex += run.count
             bytes += frame.rawBytes

@@ -89,7 +89,7 @@ package struct PreparedFrame: Sendable {
         self.init(
             entries.map(\.write)[...],
             enqueuedAt: entries.map(\.enqueuedAt),
-            continuations: Continuations(entries.indices.lazy.map { entries[$0].continues }),
+            continuations: Continuations(entries.map(\.continues)),
             codec: codec,
             level: level,
             isThorough: isThorough
