@@ -216,6 +216,18 @@ class UnattendedTest(ProgramTest):
         self.assertTrue(before_data)
         self.assertEqual([call for call in before_data if "O_DIRECTORY" not in call], [])
 
+    def test_a_node_compacts_between_regular_runs_of_a_reader_that_pins_a_commit(self) -> None:
+        node = self.local("--deployment=us,eu", wrapper=["env", "HOLDFAST_COMPACTION=10:eager"])
+        until(lambda: "was compacted" in node.log)
+        for command in ("doctor",), ("diff", node.directory):
+
+            def count_after_run(command: tuple[object, ...] = command) -> int:
+                tool(*command, node.directory).check_returncode()
+                return node.log.count("was compacted")
+
+            before = count_after_run()
+            until(lambda before=before, count=count_after_run: count() > before + 1, pause=0.2)
+
     def test_a_container_keeps_an_inherited_acl_that_names_a_user_outside_it(self) -> None:
         self.enterContext(contextlib.chdir(self.directory))
         self.require_namespaces()

@@ -149,8 +149,16 @@ extension File {
     /// opens the directory, opens the file, and then closes the directory. Programs that copy files produce other
     /// sequences: they close the directory before they open the first file, or after they have closed the last one.
     package static func openAnnounced(_ path: String) throws(SystemError) -> File {
-        let directory = try? File(FileSystem.parent(of: path), O_RDONLY | O_DIRECTORY)
+        try announcing(in: FileSystem.parent(of: path)) { () throws(SystemError) in try File(regular: path, O_RDONLY) }
+    }
+
+    /// Announces a reader like ``openAnnounced(_:)``; `open` opens its file in the directory `path`, and keeps it open.
+    package static func announcing<Reader, Failure>(
+        in path: String,
+        _ open: () throws(Failure) -> Reader
+    ) throws(Failure) -> Reader {
+        let directory = try? File(path, O_RDONLY | O_DIRECTORY)
         defer { withExtendedLifetime(directory) {} }
-        return try File(regular: path, O_RDONLY)
+        return try open()
     }
 }

@@ -113,7 +113,7 @@ struct CopyWatch {
 /// Counts the programs that have the data file open, from the events of its directory.
 ///
 /// Holdfast's own readers need no protection, and must not make the file grow. They identify themselves by opening the
-/// file with `File.openAnnounced`.
+/// file with `File.openAnnounced` or `File.announcing`.
 private struct FileReaders {
     private(set) var foreign = 0
     /// How often other programs have opened the file in total.
@@ -134,6 +134,8 @@ private struct FileReaders {
     /// Updates the counts for one open or close event, and returns whether the event indicates a copy that may continue
     /// with another file.
     mutating func recordEvent(_ event: DirectoryEvents.Event, isCopying: Bool) -> Bool {
+        // LMDB opens its lock file together with the data file, in the middle of a reader's announcement.
+        guard event.name != "lock.mdb" else { return false }
         defer { last = (last.1, event) }
         switch event {
         case Self.dataOpened: (foreign, foreignOpenings) = (foreign + 1, foreignOpenings + 1)
