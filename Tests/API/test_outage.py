@@ -166,6 +166,43 @@ class OutageTest(ProgramTest):
                 shutil.rmtree(disk / "files")
                 until(service.is_listening)
 
+    @contextlib.contextmanager
+    def copied_store(self, free_bytes: int, is_open: bool) -> Iterator[Service]:
+        """A running store on XFS with a backlog of 10 MB, whose blocks a copy has begun to share."""
+        if os.geteuid() != 0:
+            self.skipTest("Only root can mount XFS.")
+        with self.disk("xfs", f"{free_bytes}-{is_open}") as disk, contextlib.ExitStack() as process:
+            service = Service("library", disk / "s")
+            process.enter_context(service.running(check_milliseconds=NEVER))
+            self.assertEqual({service.append(500_000) for _ in range(20)}, {""})
+            if not is_open:
+                process.close()
+            ballast = shutil.disk_usage(disk).free - free_bytes
+            subprocess.run(["fallocate", "--length", str(ballast), disk / "more ballast"], check=True)
+            subprocess.run(["cp", "--reflink=always", disk / "s/data.mdb", disk / "s/lock.mdb", disk], check=True)
+            if not is_open:
+                process.enter_context(service.running(check_milliseconds=NEVER))
+            # An open store notices a copy with one transaction, and acts with the next.
+            self.assertEqual({service.append(500_000) for _ in range(2)}, {""})
+            yield service
+
+    def test_a_store_gets_its_own_blocks_after_a_copy_on_xfs(self) -> None:
+        for is_open in False, True:
+            with self.subTest(is_open=is_open), self.copied_store(24 * MEBIBYTE, is_open) as service:
+                extents = ["/usr/sbin/filefrag", "-v", service.directory / "data.mdb"]
+                until(lambda extents=extents: b"shared" not in subprocess.check_output(extents))
+                fill_disk(service.directory.with_name("log"))
+                service.deliver()
+
+    def test_a_store_leaves_the_space_alone_if_its_own_blocks_would_not_fit(self) -> None:
+        for is_open in False, True:
+            with self.subTest(is_open=is_open), self.copied_store(10 * MEBIBYTE, is_open) as service:
+                self.assertEqual({service.append(500_000) for _ in range(4)}, {""})
+                self.assertGreater(shutil.disk_usage(service.directory).free, MEBIBYTE)
+                service.fill_disk()
+                fill_disk(service.directory.with_name("log"))
+                service.deliver()
+
     def outage(self, service: Service, log: pathlib.Path, setup: str, file_system: str) -> None:
         # A copy-on-write file system needs free space even to reuse the pages of the data file.
         overwrites = file_system != "btrfs"

@@ -1,4 +1,4 @@
-// Unsafe: statfs takes pointers to a path and a buffer, which are valid for the call.
+// Unsafe: statfs and ioctl take pointers to a path and to buffers, which are valid for the call.
 
 internal import CHoldfastPlatform
 internal import Glibc
@@ -54,18 +54,41 @@ extension FileSystem {
 }
 
 extension File {
-    /// Replaces the blocks that the file shares with others by copies of its own.
-    ///
-    /// It works in steps, because each call blocks the writes to the file.
-    package func unshare() throws(SystemError) {
-        let step: Int64 = 4 << 20
-        var start: Int64 = 0
-        while case let length = min(step, try size() - start), length > 0 {
-            guard fallocate(descriptor, CInt(holdfast_unshare), off_t(start), off_t(length)) == 0 else {
-                if errno == EINTR { continue }
-                throw SystemError(call: "fallocate", number: errno, path: path)
+    /// The number of bytes in `range` whose blocks the file shares with others.
+    package func sharedBytes(in range: Range<Int64> = 0..<Int64.max) throws(SystemError) -> Int64 {
+        // FS_IOC_FIEMAP and FIEMAP_EXTENT_SHARED, whose header <linux/fs.h> conflicts with those of some C libraries.
+        let request: UInt = 0xC020_660B
+        let isShared: UInt64 = 0x2000
+        let (headWords, extentWords, extentsMax) = (4, 7, 256)
+        var start = range.lowerBound
+        var bytes: Int64 = 0
+        while start < range.upperBound {
+            // A struct fiemap has the range, the number of extents found, and the room for them. Each extent that
+            // follows has its offset in the first word, its length in the third, and its flags in the sixth.
+            var map = [UInt64(start), UInt64(range.upperBound - start), 0, UInt64(extentsMax)]
+            map += [UInt64](repeating: 0, count: extentsMax * extentWords)
+            guard unsafe ioctl(descriptor, request, &map) == 0 else {
+                throw SystemError(call: "ioctl(FS_IOC_FIEMAP)", number: errno, path: path)
             }
-            start += length
+            let count = Int(map[2] >> 32)
+            for extent in stride(from: headWords, to: headWords + count * extentWords, by: extentWords) {
+                let part = (Int64(map[extent])..<Int64(map[extent] + map[extent + 2])).clamped(to: range)
+                if map[extent + 5] & isShared != 0 { bytes += part.upperBound - part.lowerBound }
+                start = part.upperBound
+            }
+            if count < extentsMax { break }
+        }
+        return bytes
+    }
+
+    /// Replaces the blocks in `range` that the file shares with others by copies of its own.
+    ///
+    /// Writes to the file wait meanwhile.
+    package func unshare(_ range: Range<Int64>) throws(SystemError) {
+        while case let length = min(range.upperBound, try size()) - range.lowerBound, length > 0,
+            fallocate(descriptor, CInt(holdfast_unshare), off_t(range.lowerBound), off_t(length)) != 0
+        {
+            guard errno == EINTR else { throw SystemError(call: "fallocate", number: errno, path: path) }
         }
     }
 }

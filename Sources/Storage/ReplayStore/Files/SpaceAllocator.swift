@@ -1,8 +1,7 @@
-private import Dispatch
 private import Glibc
 internal import HoldfastLMDB
 internal import HoldfastPlatform
-private import Logging
+internal import Logging
 
 /// Preallocates disk space for the data file, and keeps a separate reserve for acknowledgements.
 ///
@@ -37,7 +36,7 @@ final class SpaceAllocator {
     private let environment: Environment
     private let pageSize: Int
     private let reserveBytesMin: Int64
-    private let logger: Logger
+    let logger: Logger
     /// The length of the file at opening.
     private let sizeAtOpening: Int64
     /// The offset up to which the file has disk space allocated.
@@ -64,6 +63,7 @@ final class SpaceAllocator {
         if let reserveFile = try? File(regular: files.directory + DataFile.reserveName, O_RDONLY | O_NOFOLLOW) {
             reserve = min((try? reserveFile.allocatedBytes()) ?? 0, (try? reserveFile.size()) ?? 0)
         }
+        unshareDataFile()
     }
 
     private static let preallocationMax: Int64 = 64 << 20
@@ -174,8 +174,8 @@ final class SpaceAllocator {
         let before = reserve
         trimReserve(to: max(0, reserve - targetReserveBytes(used: used) / Self.reserveParts))
         guard reserve < before else { return false }
-        // A copy-on-write file system also needs the space to overwrite pages, so it is not tied to the file's end.
-        guard !FileSystem.copiesOnWrite(at: files.directory) else { return true }
+        // With copy-on-write, the space is also needed to overwrite pages, so it is not tied to the file's end.
+        guard !FileSystem.copiesOnWrite(at: files.directory), !sharesBlocks else { return true }
         _ = System.withFileSizeSignalBlocked { preallocate(to: max(allocatedEnd, used) + before - reserve) }
         return true
     }
@@ -287,30 +287,6 @@ final class SpaceAllocator {
         if growReserve(to: wanted), used + Self.workingBytes > allocatedEnd {
             _ = preallocate(to: used + Self.workingBytes)
         }
-    }
-
-    // MARK: Shared blocks
-
-    /// Gives the files of a store that is not open yet their own blocks, as far as the disk has room.
-    ///
-    /// A copy on XFS shares the blocks of its source. Overwriting them then needs new space, which the reserve does not
-    /// allow for.
-    static func unshareFiles(in directory: String) {
-        guard FileSystem.canUnshare(at: directory) else { return }
-        // The lock file comes first, because LMDB gets SIGBUS if it cannot write to that.
-        for name in ["lock.mdb", DataFile.reserveName, DataFile.name] {
-            try? File(regular: directory + "/" + name, O_RDWR | O_NOFOLLOW).unshare()
-        }
-    }
-
-    /// Gives the data file its own blocks after another program has read it, without delaying the transactions.
-    func unshareInBackground() {
-        // A compaction may close the store's own descriptor meanwhile.
-        guard FileSystem.canUnshare(at: files.directory),
-            let descriptor = try? FileDescriptors.duplicate(file.descriptor)
-        else { return }
-        let own = File(adopting: descriptor, path: file.path)
-        DispatchQueue.global().async { try? own.unshare() }
     }
 
     // MARK: The disk
