@@ -60,6 +60,49 @@ class AccessTest(ProgramTest):
             url = self.queued(option).url + "/batches?region=eu"
             self.assertEqual(self.status_for_nobody(url, "-H", f"Authorization: Bearer {TOKEN}"), 200, option)
 
+    def test_a_proxy_does_not_pass_on_the_access_of_its_own_user(self) -> None:
+        def status(node: Node, method: str, path: str, headers: dict[str, str]) -> int:
+            with contextlib.closing(http.client.HTTPConnection("127.0.0.1", node.port)) as connection:
+                connection.request(method, path, headers=headers)
+                return connection.getresponse().status
+
+        node = self.queued()
+        for name in "Forwarded", "via", "X-Real-IP", "X-Forwarded-For", "x-forwarded-proto", "X-FORWARDED-HOST":
+            self.assertEqual(status(node, "POST", "/drain?region=eu", {name: "a"}), 403, name)
+            for path in "/live", "/ready", "/health", "/metrics":
+                self.assertEqual(status(node, "GET", path, {name: "a"}), 200, name)
+        self.assertEqual(node.queue("eu")["entries"], 3)
+        self.assertEqual(status(node, "GET", "/state", {"X-Request-ID": "a", "X-Amzn-Trace-Id": "a"}), 200)
+        (tokens := self.directory / "tokens").write_text(f"operate {TOKEN}\n")
+        headers = {"X-Forwarded-For": "a", "Authorization": f"Bearer {TOKEN}"}
+        for option in f"--http-tokens={tokens}", "--allow-anonymous":
+            self.assertEqual(status(self.queued(option), "POST", "/drain?region=eu", headers), 200, option)
+
+    def test_needs_tokens_only_as_the_user_that_stands_for_all_outside_its_namespace(self) -> None:
+        self.require_root()
+        self.require_namespaces()
+        (tokens := self.directory / "tokens").write_text(f"operate {TOKEN}\n")
+        as_nobody = ["unshare", f"--map-user={NOBODY}"]
+        for wrapper in as_nobody, ["unshare", "--user"]:
+            outcome = node_command(self.directory / "store", "--listen", f"127.0.0.1:{free_port()}", wrapper=wrapper)
+            self.assertEqual(outcome.returncode, 64)
+            self.assertRegex(outcome.stderr, f"appears as user {NOBODY}.*--http-tokens")
+            self.assertFalse((self.directory / "store").exists())
+        node = self.local(f"--http-tokens={tokens}", name="guarded", wrapper=as_nobody)
+        self.assertEqual(self.status_for_nobody(node.url + "/status"), 401)
+        node = self.local(name="mapped", wrapper=["unshare", "--map-user=1000"])
+        self.assertEqual((node.ask("GET", "/status").status, self.status_for_nobody(node.url + "/status")), (200, 403))
+
+    def test_nobody_is_an_ordinary_user_outside_a_namespace(self) -> None:
+        self.require_root()
+        with open("/proc/self/uid_map") as ranges:
+            if ranges.read().split()[2] != str(2**32 - 1):
+                self.skipTest("This test must not run in a user namespace.")
+        # The capability lets it reach the program and the test's directory.
+        capability = ["--inh-caps=+dac_override", "--ambient-caps=+dac_override"]
+        node = self.local(wrapper=["setpriv", f"--reuid={NOBODY}", *capability])
+        self.assertEqual(self.status_for_nobody(node.url + "/status"), 200)
+
     def test_the_own_user_is_recognised_on_a_socket_for_ipv6(self) -> None:
         node = self.queued()
         try:

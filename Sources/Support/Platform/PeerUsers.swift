@@ -19,6 +19,32 @@ package final class PeerUsers: Sendable {
         kernel = Lock(File(adopting: descriptor, path: "sock_diag"))
     }
 
+    private static var admittedUsers: [uid_t] { [0, geteuid()] }
+
+    /// The ID of this process's user or of root, if the kernel also reports other users by it; nil otherwise.
+    ///
+    /// Every user that this process's user namespace does not map appears as the overflow user, usually `nobody`.
+    /// ``isOwnOrRoot(_:connectedTo:)`` would then be true for all of them.
+    package static var ambiguousUser: UInt32? {
+        let overflow = numbers(in: "/proc/sys/kernel/overflowuid")?.first ?? 65_534
+        return admittedUsers.first { UInt64($0) == overflow && !mapsAllUsers }
+    }
+
+    /// Whether every user of the machine has an ID in this process's user namespace; false if that is unknown.
+    private static var mapsAllUsers: Bool {
+        let path = "/proc/self/uid_map"
+        // A kernel without user namespaces lacks this file.
+        guard let map = numbers(in: path) else { return FileSystem.exists("/proc/self") && !FileSystem.exists(path) }
+        // The third number of each line is the length of a range. Ranges never overlap, and the last ID is invalid.
+        return stride(from: 2, to: map.count, by: 3).reduce(0) { $0 + map[$1] } == UInt64(uid_t.max)
+    }
+
+    /// The decimal numbers in a file; nil if it cannot be read.
+    private static func numbers(in path: String) -> [UInt64]? {
+        guard let bytes = try? File(path, O_RDONLY).readAll() else { return nil }
+        return String(decoding: bytes, as: UTF8.self).split(whereSeparator: \.isWhitespace).compactMap { UInt64($0) }
+    }
+
     /// Whether the peer's socket belongs to root or to the user of this process; false if its owner is unknown.
     package func isOwnOrRoot(_ peer: End, connectedTo local: End) -> Bool {
         let request = Self.request(for: peer, connectedTo: local)
@@ -31,7 +57,7 @@ package final class PeerUsers: Sendable {
         let (state, user, inode) = (response[17], Array(response[80..<84]), response[84..<88])
         // Without such a connection, the kernel describes a listener on that port. It reports a closed socket as root's.
         guard state != TCP_LISTEN, inode.contains(where: { $0 != 0 }) else { return false }
-        return [0, geteuid()].map(Self.bytes).contains(user)
+        return Self.admittedUsers.map(Self.bytes).contains(user)
     }
 
     /// A struct nlmsghdr, and a struct inet_diag_req_v2 for one socket in any state, on any interface, with any cookie.

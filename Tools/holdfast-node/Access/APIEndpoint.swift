@@ -128,6 +128,12 @@ struct APIEndpoint: Sendable {
                 "\(address) is not a loopback address, so other machines could read and remove all writes. \(remedy)"
             )
         }
+        if let user = PeerUsers.ambiguousUser {
+            throw ValidationError(
+                "In this user namespace, every user without a mapping appears as user \(user), so the node cannot "
+                    + "tell its own user from the others, unless it runs as a different one. \(remedy)"
+            )
+        }
         do throws(SystemError) { return try PeerUsers() } catch {
             throw ValidationError(
                 "This system does not tell which user a client is (sock_diag: \(errorText(error.number))). \(remedy)"
