@@ -1,6 +1,7 @@
 // Unsafe: open and fcntl take pointers, which are valid for the call.
 
 private import Glibc
+private import HoldfastPlatform
 
 /// A slot in an environment's reader table, which pins a snapshot for reading the file's pages without LMDB.
 ///
@@ -27,13 +28,15 @@ package final class ReaderSlot: Sendable {
         do throws(LMDBError) {
             // LMDB initialises the table if no process has it open. The shared lock that is taken next prevents LMDB
             // from reinitialising it once this environment is closed.
-            let environment = try Environment(
-                path: path,
-                access: .readOnly,
-                mapSizeBytes: nil,
-                databasesMax: 1,
-                readersMax: readersMax
-            )
+            let environment = try File.announcing(in: path) { () throws(LMDBError) in
+                try Environment(
+                    path: path,
+                    access: .readOnly,
+                    mapSizeBytes: nil,
+                    databasesMax: 1,
+                    readersMax: readersMax
+                )
+            }
             try Self.lock(descriptor, kind: F_RDLCK, byte: 0, call: F_OFD_SETLKW)
             let process = try Self.claimPseudoPID(descriptor)
             table = try ReaderTable(descriptor, file)
