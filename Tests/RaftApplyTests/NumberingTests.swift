@@ -176,6 +176,19 @@ import Testing
 
     // MARK: Running plugs
 
+    @Test("the version of a rollback does not depend on the release", arguments: [(10, 11), (11, 11), (12, 12)])
+    func rollbackVersion(source: UInt32, expected: UInt32) async throws {
+        let cluster = try await HostedPlugs(count: 0)
+        let (backup, copy) = (cluster.directory.appending("backup"), cluster.directory.appending("copy"))
+        try await cluster.open(0)
+        for entry in Log(version: source).entries { cluster[0].apply(entry.command, at: entry.index) }
+        try cluster[0].snapshot(to: backup)
+        try RaftPlug.copyForRollback(backup, to: copy, epochSeen: 1)
+        try cluster[0].restore(from: copy)
+        #expect(cluster[0].replica.stateMachine.version == expected)
+        await cluster.end()
+    }
+
     @Test("shards that are split from one copy never share an origin", arguments: [false, true])
     func split(isFirstWriteEqual: Bool) async throws {
         let source = try await HostedPlugs(count: 1)
