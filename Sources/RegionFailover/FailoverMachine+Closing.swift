@@ -12,7 +12,7 @@ extension FailoverMachine {
     /// the request arrived. A stale replica could otherwise grant one after a change of primary has begun.
     public func lease(for region: RegionID) -> Int64? {
         guard region == actingPrimary, leases.closing == nil, !leases.awaitsPrimary else { return nil }
-        guard leases.needsClosing || hasLegacyRules else { return nil }
+        guard leases.needsClosing else { return nil }
         return configuration.leaseMilliseconds ?? LeaseRecord.defaultMilliseconds
     }
 

@@ -24,7 +24,7 @@ public struct FailoverMachine: Sendable, Hashable {
     ///
     /// The binary search needs this order. It also makes the events independent of the order in the configuration.
     var regions: [RegionStatus]
-    /// Whether the machine decides as release 1.5.0 did, which a replicated log requires until its version is raised.
+    /// Whether the machine decides as release 1.5.0 did, which the entries of a log before version 12 require.
     ///
     /// Under those rules, an incomplete region can be promoted, and neither grants nor heartbeats are recorded. The
     /// flag is not part of a snapshot.

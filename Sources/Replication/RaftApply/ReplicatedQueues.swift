@@ -96,7 +96,6 @@ extension ReplicatedQueues: ControlTarget {
             guard try replica.record(.heartbeat, from: region) else { return .events([]) }
         case .response(let region):
             guard try replica.record(.response, from: region) else { return .events([]) }
-            if machine?.hasLegacyRules == true { return try await controller.commit(.heartbeat(region)) }
         case .acknowledge(let region, let position, _, _): try checkNotServedBeforeRollback(position, of: region)
         case .retryDead(let region, let selection, _):
             let count = try await controller.resolveDeadLetters(region, selection) {

@@ -15,8 +15,7 @@ extension ControlTarget {
         try AppendCall.check(writes, to: regions)
         await waitOutHandover(to: regions)
         return try await withEnqueueTime { (time) throws(HoldfastError) in
-            let (marks, level) = (machine?.hasLegacyRules != true, store.options.compressionLevel)
-            let frames = LogFrame.build(writes, enqueuedAt: time, marksAppends: marks, level: level)
+            let frames = LogFrame.build(writes, enqueuedAt: time, level: store.options.compressionLevel)
             return try await perform(command(frames), adding: regions.flatMap { _ in frames.map(\.bytes.count) })
         }
     }

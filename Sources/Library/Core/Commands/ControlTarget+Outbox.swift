@@ -39,7 +39,7 @@ extension ControlTarget {
     ) async throws(HoldfastError) -> [AppendReceipt] {
         func append(to regions: [RegionID]) async throws(HoldfastError) -> [AppendReceipt] {
             // The primary's writes take the path of a plain append, and its epoch proves that they are not late.
-            while case let machine = try localMachine(), machine.actingPrimary == sender || machine.hasLegacyRules {
+            while case let machine = try localMachine(), machine.actingPrimary == sender {
                 do throws(HoldfastError) {
                     return try await self.append(
                         writes,
@@ -88,9 +88,8 @@ extension ControlTarget {
         ifEpoch: UInt64? = nil
     ) async throws(HoldfastError) -> [AppendReceipt] {
         try AppendCall.checkRegions(regions)
-        let stated = machine?.hasLegacyRules == true ? nil : sender
         let outcome = try await perform(appending: writes, to: regions) { frames in
-            FailoverCommand.appendFromOutbox(regions, frames, stated).with(FailoverCommand.Context(ifEpoch: ifEpoch))
+            FailoverCommand.appendFromOutbox(regions, frames, sender).with(FailoverCommand.Context(ifEpoch: ifEpoch))
         }
         guard case .appended(let receipts) = outcome else { throw FailoverOutcome.wrong }
         let new = writes.count - (receipts.map(\.duplicates.count).min() ?? 0)

@@ -54,7 +54,7 @@ extension ControlTarget {
             return (.failover(of: machine.actingPrimary, .automaticFailover, ifEpoch: machine.epoch), .detector)
         case .promote(let successor, let number):
             guard case .over = try await failoverWait(machine, for: successor) else { return nil }
-            return (machine.hasLegacyRules ? .finish(number) : .promote(number, successor), .detector)
+            return (.promote(number, successor), .detector)
         case .withdraw(let number):
             // Members learn of each other's lease requests late, so an early abort could restart the wait forever.
             return leases.remainingWait(machine) < 0 ? (.withdraw(number), .detector) : nil

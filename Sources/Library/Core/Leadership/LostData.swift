@@ -30,7 +30,6 @@ extension ControlTarget {
 
     /// Throws `needsResync`, and marks the region, if its outbox is not the one that has requested leases before.
     func checkIsKnown(_ outbox: OutboxIdentity, of region: RegionID) async throws(HoldfastError) {
-        guard try !localMachine().hasLegacyRules else { return }
         let known = try await read { (view) throws(HoldfastError) in try view.deliveries(to: region).outboxes }
         if known.accepts(outbox) == true { return }
         if known.accepts(outbox) == nil {

@@ -11,8 +11,7 @@ extension StoreView {
     /// - Throws: `notConfigured` or `damaged`.
     package func failoverPlan(at now: Timestamp, current: FailoverMachine? = nil) throws(HoldfastError) -> FailoverPlan
     {
-        var machine = if let current { current } else { try restoredMachine() }
-        machine.hasLegacyRules = try commandVersion() < FailoverCommand.safeLeadVersion
+        let machine = if let current { current } else { try restoredMachine() }
         var plan = machine.plan(pending: try summaries(at: now))
         for index in plan.regions.indices {
             guard let counters = try regionRow(plan.regions[index].status.region)?.counters else { continue }

@@ -82,12 +82,7 @@ public final class FailoverStateMachine: Sendable {
     var lastCommandIndex: UInt64 { holder.published.applied.lastCommandIndex }
 
     /// The failover machine as of the last entry applied; nil before the deployment is configured.
-    public var machine: FailoverMachine? {
-        let published = holder.published
-        var machine = published.machine
-        machine?.hasLegacyRules = published.applied.version < FailoverCommand.safeLeadVersion
-        return machine
-    }
+    public var machine: FailoverMachine? { holder.published.machine }
 
     /// The log's time, which is the latest timestamp of any applied command.
     public var time: Timestamp { holder.published.applied.time }
