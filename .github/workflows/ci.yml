@@ -89,8 +89,8 @@ jobs:
       image: swift:6.3-bookworm
       options: --init --volume /tmp
     env:
-      # Release 1.5.0.
-      PREVIOUS_RELEASE: bbec1125
+      # Release 2.0.0.
+      PREVIOUS_RELEASE: f68b535e
     steps:
       - uses: actions/checkout@v5
         with:

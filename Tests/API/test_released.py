@@ -26,7 +26,9 @@ VARYING = re.compile(
     r"|pendingMs|closedMs|slowOperations|slowMs|calmMs|failingMs|isObserved|applied|durable)"
 )
 # Recorded texts that were changed on purpose, and what replaces each one.
-CHANGED: list[tuple[str, str]] = []
+CHANGED: list[tuple[str, str]] = [
+    ('"commandVersion":12', '"commandVersion":13'),
+]
 
 ROUTES = """
 GET /state | GET /configuration | GET /plan | GET /ready | GET /lead | POST /append?region=eu @1

@@ -65,7 +65,7 @@ import Testing
 
     private func versions(_ replicas: Replicas) -> Set<UInt32> { Set(replicas.replicas.map(\.stateMachine.version)) }
 
-    @Test("an old log reaches the newest version without a request", arguments: [1, 10, 11] as [UInt32])
+    @Test("an old log reaches the newest version without a request", arguments: [1, 11, 12] as [UInt32])
     func automatic(version: UInt32) async throws {
         let replicas = try await upgradedReplicas(from: version)
         let controller = ReplicatedController(replicas.replicas[0])
@@ -94,9 +94,9 @@ import Testing
     }
 
     @Test("beside a running member that knows too little, a replica only follows the log") func blocked() async throws {
-        let replicas = try await upgradedReplicas(from: 8, beside: 10)
+        let replicas = try await upgradedReplicas(from: 8, beside: 11)
         let (controller, entries) = (ReplicatedController(replicas.replicas[0]), replicas.log.entries.count)
-        try await listen(replicas) { try await report(10, to: replicas.log) }
+        try await listen(replicas) { try await report(11, to: replicas.log) }
         let calls: [() async throws -> Void] = [
             { try await controller.append([Replicas.write(2)], to: "eu") }, { try await controller.heartbeat("eu") },
             { try await controller.append(key: "k", value: "v", to: "eu") },
@@ -145,7 +145,7 @@ import Testing
         await replicas.stopAll()
     }
 
-    @Test("a new deployment starts with the newest version that its members support", arguments: [nil, 10, 11])
+    @Test("a new deployment starts with the newest version that its members support", arguments: [nil, 11, 12])
     func new(older: UInt32?) async throws {
         let replicas = try await Replicas(MemoryLog(), count: 1)
         if let older { try await report(older, to: replicas.log) }

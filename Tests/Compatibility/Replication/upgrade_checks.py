@@ -17,8 +17,8 @@ os.environ.setdefault("HOLDFAST_PROGRAMS", "")
 import harness
 
 # The newest command versions of the previous release and of the current code.
-OLD_VERSION = 11
-NEW_VERSION = 12
+OLD_VERSION = 12
+NEW_VERSION = 13
 TIMEOUT_SECONDS = 120
 # The name of a member of a still earlier release, which exists only as the reports that the test plants.
 ANCIENT = "ancient"

@@ -6,8 +6,8 @@ identity with another. Each runs once with a leader that the engine names, and o
 
   rolling    Old and new members lead in turn, and install each other's snapshots. The log reaches the new command
              version without an operator's request, and an empty member then replays it from its first entry.
-  unraised   The same for a log that the previous release has left at command version 1.
-  blocked    The same for a log at version 10, while a member of a still earlier release blocks the raise for a time.
+  blocked    The same for a log that a member of a still earlier release has kept at its version. That member blocks the
+             raise for a time, and then falls silent.
   absent     An old member misses the upgrade, so an operator raises the version. The member returns, stops with its
              store intact when it reads the raise from the log, and continues after its upgrade.
   snapshot   The same after the engine has trimmed its log, so that the member must install a snapshot.
@@ -43,7 +43,7 @@ from upgrade_checks import (
     say,
 )
 
-SCENARIOS = ["rolling", "unraised", "blocked", "absent", "snapshot"]
+SCENARIOS = ["rolling", "blocked", "absent", "snapshot"]
 MODES = ["named", "elected"]
 # How long a leader listens for other members before it raises the version.
 LISTENING_SECONDS = 10
@@ -93,7 +93,10 @@ class Upgrade:
     async def run(self) -> None:
         for member in self.members:
             await member.start(self.programs.old)
-        await self.configure({"unraised": 1, "blocked": OLD_VERSION - 1}.get(self.scenario, OLD_VERSION))
+        if self.scenario == "blocked":
+            # The previous release gives a new deployment the lowest version in the members' reports.
+            self.engine.plant_report(OLD_VERSION - 1)
+        await self.members[0].request("configure")
         writers = [self.engine.tasks.create_task(self.propose_writes()) for _ in range(4)]
         writers.append(self.engine.tasks.create_task(self.commit_writes()))
         await self.step("all are old", leader=self.members[-1])
@@ -106,19 +109,6 @@ class Upgrade:
         await self.check_queues()
         for member in self.members:
             await member.stop()
-
-    async def configure(self, version: int) -> None:
-        """Creates the deployment, to which the previous release gives the lowest version in the members' reports."""
-        first = self.members[0]
-        self.engine.plant_report(version)
-        await first.request("configure")
-        await self.forget_planted_report()
-
-        async def is_raise_due() -> bool:
-            return bool((await first.ask_socket("health")).get("notices"))
-
-        if version < OLD_VERSION:
-            await wait_until("the old release asks for a raise", is_raise_due)
 
     async def forget_planted_report(self) -> None:
         response = await self.members[0].ask_socket(f'forget {{"member":"{ANCIENT}"}}')

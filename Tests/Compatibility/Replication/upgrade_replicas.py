@@ -5,8 +5,8 @@ In each scenario, the digests must agree after every step, and no write may be l
 
   rolling    Old and new replicas lead in turn. The log reaches the new command version without an operator's request,
              and an empty replica then replays it from its first entry.
-  unraised   The same for a log that the previous release has left at command version 1.
-  blocked    The same for a log at version 10, while a member of a still earlier release blocks the raise for a time.
+  blocked    The same for a log that a member of a still earlier release has kept at its version. That member blocks the
+             raise for a time, and then falls silent.
   absent     An old replica misses the upgrade, so an operator raises the version. The replica returns, stops with its
              store intact when it reads the raise from the log, and continues after its upgrade.
   snapshot   The same after the log has been trimmed, so that the replica must fetch a snapshot.
@@ -28,7 +28,7 @@ import builds
 from upgrade_checks import ANCIENT, NEW_VERSION, OLD_VERSION, check, check_refusal, check_store, named_in_notices, say
 from upgrade_cluster import REGIONS, Cluster, Deliveries, Load, Replica, refusing_receiver, wait_until, write_line
 
-SCENARIOS = ["rolling", "unraised", "blocked", "absent", "snapshot"]
+SCENARIOS = ["rolling", "blocked", "absent", "snapshot"]
 # Commands that every replica must refuse in the same way, because their outcome is part of the compared state.
 REFUSED = [
     "/fail?region=eu&epoch=9999",
@@ -62,18 +62,12 @@ class Upgrade:
         if scenario == "snapshot":
             options += ["--retain-bytes", "1", "--retain-entries", "1"]
         self.cluster = Cluster(work, programs.old, options, cleanup)
-        self.configure({"unraised": 1, "blocked": OLD_VERSION - 1}.get(scenario, OLD_VERSION))
+        if scenario == "blocked":
+            # The previous release gives a new deployment the lowest version in the members' reports.
+            self.cluster.plant_report(OLD_VERSION - 1)
+        self.cluster.must("POST", "/configure", {"local": "us", "regions": REGIONS, "automaticFailover": True})
         self.cluster.must("POST", "/append?region=us", write_line("again", 1, "first"))
         self.load = Load(self.cluster, self.ap)
-
-    def configure(self, version: int) -> None:
-        """Creates the deployment, to which the previous release gives the lowest version in the members' reports."""
-        cluster = self.cluster
-        cluster.plant_report(version)
-        cluster.must("POST", "/configure", {"local": "us", "regions": REGIONS, "automaticFailover": True})
-        cluster.remove_planted_report()
-        if version < OLD_VERSION:
-            wait_until("the old release asks for a raise", lambda: cluster.any().ask_socket("health").get("notices"))
 
     def run(self) -> None:
         self.step("three old replicas")
@@ -182,9 +176,10 @@ class Upgrade:
         replica.is_running = False
         wait_until(f"{replica.name} stops with the old program", lambda: replica.process.poll() is not None)
         output, status = replica.log[earlier_output:], replica.process.returncode
-        # A snapshot has the new release's features, which the old one refuses before it reads any command.
-        cause = "formatTooNew" if self.scenario == "snapshot" else "unknownCommand"
-        check(status == 78 and cause in output, f"{replica.name} has ended with {status}: {output}")
+        # A snapshot can have features of the new release, which the old one refuses before it reads the version.
+        codes = ["unknownCommand", "formatTooNew"] if self.scenario == "snapshot" else ["unknownCommand"]
+        is_expected = status == 78 and any(code in output for code in codes)
+        check(is_expected, f"{replica.name} has ended with {status}: {output}")
         has_fetched = "Fetching a snapshot" in output
         check(has_fetched == (self.scenario == "snapshot"), f"{replica.name} has caught up the other way: {output}")
         check_store(self.programs.tool, replica.socket_directory)

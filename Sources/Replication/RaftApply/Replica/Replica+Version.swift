@@ -39,7 +39,7 @@ extension Replica {
         return HoldfastError(
             code: .logUnavailable,
             message:
-                "A release before 1.5.0 runs on \(older.joined(separator: ", ")), so this member only follows the "
+                "A release before 2.0.0 runs on \(older.joined(separator: ", ")), so this member only follows the "
                 + "log. Nothing was changed. Upgrade or stop those members."
         )
     }
