@@ -167,7 +167,11 @@ typedef struct {
 //
 // On success, it stores the time to put into your entry in *time_ms, unless that is NULL.
 //
-// Errors include "full", "tooLarge", "unknownRegion" and "notConfigured".
+// After each start, it fails with "logUnavailable" until the member has opened a session in your log, which keeps new
+// writes from getting the identities of lost ones. The member does that by itself after holdfast_connect, with two
+// entries. The requests `create` and `look` wait for it, unless the log is unavailable.
+//
+// Other errors include "full", "tooLarge", "unknownRegion" and "notConfigured".
 holdfast_error *holdfast_check_append(holdfast_plug *plug, const holdfast_write *writes, size_t write_count,
                                       const char *const *regions, size_t region_count, int64_t *time_ms);
 

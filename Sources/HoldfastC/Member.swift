@@ -123,8 +123,13 @@ final class Member: Sendable {
         if request.kind == "batch" { try checkBatch(request) }
         do throws(HoldfastError) {
             return try callbacks.admitting { () throws(HoldfastError) in
-                try requests.run { [session] () async throws(HoldfastError) in
-                    try await session.respond(to: request) { _ in }
+                try requests.run { [session, replica = plug.replica] () async throws(HoldfastError) in
+                    let response = try await session.respond(to: request) { _ in }
+                    // A host begins to write after this request, which needs no entry if the deployment exists.
+                    if request.kind == "create", response.kind != "error", replica.needsFirstSession {
+                        _ = try? await replica.wait(for: .linearizable)
+                    }
+                    return response
                 }
             }
         } catch {

@@ -130,6 +130,30 @@ static void committed_writes_are_queued(void) {
     CHECK(access("appends/control.sock", F_OK) != 0);
 }
 
+static void a_restarted_member_admits_writes_once_it_has_a_session(void) {
+    static host first, restarted[3];
+    start(&first, "sessions", "");
+    deploy(&first);
+    stop(&first);
+    for (int way = 0; way < 3; way++) {
+        host *member = &restarted[way];
+        start(member, "sessions", "");
+        member->outcome = HOLDFAST_NOT_PROPOSED;
+        OK(holdfast_connect(member->plug, propose, is_leading, (uintptr_t)member));
+        AWAIT(member->proposals >= 3);
+        FAILS("logUnavailable", holdfast_check_append(member->plug, &blue, 1, eu, 1, NULL));
+        member->outcome = HOLDFAST_COMMITTED;
+        if (way == 0) deploy(member);
+        if (way == 1) OK(holdfast_call(member->plug, "look {}", NULL));
+        for (holdfast_error *error; way == 2 && (error = holdfast_check_append(member->plug, &blue, 1, eu, 1, NULL));) {
+            FAILS("logUnavailable", error);
+            usleep(1000);
+        }
+        OK(holdfast_check_append(member->plug, &blue, 1, eu, 1, NULL));
+        stop(member);
+    }
+}
+
 static void snapshots_carry_the_queues(void) {
     static host source, target, restarted;
     start(&source, "source", "");
@@ -319,6 +343,7 @@ int main(int count, char **arguments) {
     invalid_options_open_nothing();
     invalid_arguments_change_nothing();
     committed_writes_are_queued();
+    a_restarted_member_admits_writes_once_it_has_a_session();
     snapshots_carry_the_queues();
     a_foreign_entry_stops_the_member();
     each_member_has_its_own_metrics();

@@ -48,9 +48,16 @@ final class HostedPlugs: Sendable {
         }
     }
 
-    func connect(_ member: Int) {
+    /// Connects a member; `admit` sees each of its proposals, and can throw to refuse it.
+    func connect(
+        _ member: Int,
+        hasReadIndex: Bool = false,
+        admit: @escaping @Sendable ([UInt8]) throws -> Void = { _ in }
+    ) {
         let isLeading: @Sendable () -> Bool = { [self] in leader.withLock { $0 } == member }
-        self[member].connect(isLeading: isLeading) { [self] entry in
+        let readIndex: @Sendable () async throws -> UInt64 = { [self] in state.withLock { $0.lastIndex } }
+        self[member].connect(isLeading: isLeading, readIndex: hasReadIndex ? readIndex : nil) { [self] entry in
+            try admit(entry)
             state.withLock { state in
                 state.lastIndex += 1
                 state.entries.append(LogEntry(index: state.lastIndex, command: entry))

@@ -16,6 +16,10 @@ extension RaftPlug {
     /// and never blocks. It reserves nothing, so a queue can exceed its limit by the entries that have passed the check
     /// and have not reached this member yet.
     ///
+    /// After each start, the check fails until the plug has opened a session in the log, which keeps new writes from
+    /// getting the identities of lost ones. That takes two entries after ``connect(isLeading:readIndex:propose:)``. To
+    /// wait for it, configure the regions or make a linearizable read.
+    ///
     /// ```swift
     /// // If the check throws, refuse the client's request.
     /// let time = try plug.checkAppend([.put(key, value)], to: ["eu"])
@@ -24,8 +28,9 @@ extension RaftPlug {
     ///
     /// - Returns: The time to put into the entry, for ``apply(appending:to:at:time:)``.
     /// - Throws: `HoldfastError`, with `full`, `tooLarge`, `unknownRegion`, `notConfigured`, `invalidConfiguration` if
-    ///   `regions` is empty or has duplicates, `illegalTransition` under write-ahead replication, `logUnavailable` if
-    ///   this member's disk hangs, `closed`, or the reason why the member has stopped. Do not propose the entry then.
+    ///   `regions` is empty or has duplicates, `illegalTransition` under write-ahead replication, `logUnavailable`
+    ///   before the first session or if this member's disk hangs, `closed`, or the reason why the member has stopped. Do
+    ///   not propose the entry then.
     @discardableResult
     public func checkAppend(_ writes: [NewWrite], to regions: [RegionID]) throws(HoldfastError) -> Timestamp {
         let stateMachine = replica.stateMachine
@@ -33,6 +38,7 @@ extension RaftPlug {
         try replica.checkDisk()
         let (state, pending) = engine.applier.appends.usage(beyond: stateMachine.holder)
         guard state.machine != nil else { throw .noDeployment }
+        try replica.checkHasSession()
         let now = replica.clock.now.time
         try state.capacity.check(writes, to: regions, after: pending, now: now)
         let added = UInt64(regions.count) * QueueCapacity.Usage(writes).bytes

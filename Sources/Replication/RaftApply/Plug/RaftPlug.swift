@@ -75,6 +75,8 @@ public final class RaftPlug: Sendable {
 
     /// Connects the plug to the engine; until then, all calls to a controller wait.
     ///
+    /// The plug then opens the session that ``checkAppend(_:to:)`` needs, and retries until it has one.
+    ///
     /// ```swift
     /// plug.connect(
     ///     isLeading: { engine.isLeader },

@@ -41,13 +41,15 @@ extension Replica {
         let nonces = SessionID.leaderNonces
         let nonce = isOfLeader ? UInt64.random(in: nonces) : UInt64.random(in: 1..<nonces.lowerBound)
         let id = ProposalID(session: SessionID(index: 0, nonce: nonce), sequence: 0)
-        let index = try await propose(
+        let (outcome, index) = try await propose(
             kind: CommandEnvelope.openSession,
             payload: [UInt8](bigEndian: clock.source.wallMilliseconds),
             as: id,
             respondedBelow: 0,
             while: nil
-        ).index
+        )
+        // An entry whose time was refused has opened nothing, which the session's first command finds out.
+        if outcome == .done, case .callbacks(let engine) = source { engine.firstSession.isOpen.withLock { $0 = true } }
         return SessionID(index: index, nonce: nonce)
     }
 

@@ -14,6 +14,9 @@ public enum ReadConsistency: Sendable, Hashable {
 extension Replica {
     /// Waits until a read of this replica is as recent as requested.
     ///
+    /// After a plug's start, a linearizable read also waits for the session that ``RaftPlug/checkAppend(_:to:)`` needs,
+    /// but does not fail if that cannot be opened.
+    ///
     /// - Returns: An index that this replica has applied.
     /// - Throws: `HoldfastError`, with `logUnavailable`, `cancelled`, `full`, or the reason why the replica has
     ///   stopped.
@@ -39,6 +42,7 @@ extension Replica {
                 message: "The read needs index \(index), and this replica has applied \(stateMachine.applied.index)."
             )
         }
+        if consistency == .linearizable { await attemptFirstSession() }
         return index
     }
 }
@@ -55,6 +59,8 @@ final class AppliedSignal: Sendable {
     private let state: Lock<State>
 
     init(_ index: UInt64) { state = Lock(State(index: index)) }
+
+    var index: UInt64 { state.withLock { $0.index } }
 
     func advance(to index: UInt64) {
         let ready = state.withLock { state -> [CheckedContinuation<Bool, Never>] in

@@ -229,7 +229,10 @@ public final class Replica: Sendable {
             }
             if isPlug {
                 group.addTask(executorPreference: executor) {
+                    // This loop ends with its success, and a task that ends would stop the replica.
+                    async let opening: Void = self.openFirstSession()
                     await self.markAfterIgnoredRestores()
+                    await opening
                     return nil
                 }
             }

@@ -62,7 +62,7 @@ final class PluggedMembers: Sendable {
     /// Appends one write for each of `numbers`, one after the other.
     func append(_ numbers: ClosedRange<Int>, through member: Int) async throws {
         let controller = try self[member]
-        // An application's check before it proposes is a local read, which must find the configuration.
+        // An application's check before it proposes is a local read, which needs the configuration and a session.
         if cluster is any PluggedApplication { try await controller.replica.wait(for: .linearizable) }
         for number in numbers {
             if let application = application(for: number) {
