@@ -26,10 +26,7 @@ final class DeliveryScenario: @unchecked Sendable {
         _ = await client.retrying { [configuration = cluster.configuration] in
             try await $0.deployment.configure(configuration, limits: nil, force: false, ifEpoch: nil)
         }
-        // The boundaries of appends need the newest command version, to which the leader raises the log.
-        while cluster.members.contains(where: { $0.controller?.target.machine?.hasLegacyRules != false }) {
-            await pause(1000)
-        }
+        while cluster.members.contains(where: { $0.controller?.target.machine == nil }) { await pause(1000) }
         for _ in 0..<3 * plan.rounds { try await playRound() }
     }
 

@@ -58,7 +58,6 @@ final class KeyValueStore: @unchecked Sendable {
     private let mirrors = regions.map(Mirror.init)
     private var tasks: [Task<Void, Never>] = []
     private var isRunning = false
-    private var admitsClients = true
     /// How often the plugs have had a reason to let their sequence numbers jump; each write has it as its timestamp.
     private var jumps: Int64 = 0
     private var lastTime = Timestamp(milliseconds: 0)
@@ -95,7 +94,7 @@ final class KeyValueStore: @unchecked Sendable {
         }
         let change = Change(writes: writes, regions: regions, time: time)
         network.send(from: endpoint, to: raft.endpoint.host) { [self] in
-            guard isRunning, admitsClients, cluster.engineHost === raft.endpoint.host else { return }
+            guard isRunning, cluster.engineHost === raft.endpoint.host else { return }
             commit(change, in: raft)
         }
     }
@@ -119,15 +118,13 @@ final class KeyValueStore: @unchecked Sendable {
     }
 
     /// Continues with the map of a log that has lost its tail.
-    func goBack(to dataset: Dataset, admitsClients: Bool) {
+    func goBack(to dataset: Dataset) {
         self.dataset = dataset
-        self.admitsClients = admitsClients
         jumps += 1
     }
 
-    /// Admits the clients, and queues the whole map, with a deletion of each key that only a region has.
+    /// Queues the whole map, with a deletion of each key that only a region has.
     func resynchronise() async {
-        admitsClients = true
         for mirror in mirrors {
             // A gap may stem from a drop whose mark the log has lost.
             mirror.lastWrites = [:]

@@ -123,10 +123,9 @@ final class Restorer: @unchecked Sendable {
         report.note("The log loses the entries of the last \((now - began) / 1000) s.")
         try cluster.replaceEngine(with: .raft(earlier), volumes: volumes)
         cluster.rollbacks.append(began...now)
-        // Within a minute of the last write that the log still has, the clients must wait for a leader.
-        let isQuick = Bool.random()
-        cluster.application?.goBack(to: dataset, admitsClients: !isQuick)
-        await pause(isQuick ? 1000...10_000 : 61_000...70_000)
+        cluster.application?.goBack(to: dataset)
+        // Within a minute of the last write that the log still has, only a new session makes the numbers jump.
+        await pause(Bool.random() ? 1000...10_000 : 61_000...70_000)
         for member in cluster.members { cluster.start(member) }
         while !cluster.members.contains(where: \.isLeading) { await pause(100) }
         await cluster.application?.resynchronise()
