@@ -48,8 +48,8 @@ import Testing
     )
     func redirected(status: Int) throws {
         try receiver.store.run("region replay", "eu", "--attempts-max", "1", "--exhausted", "park")
-        let outcome = try post("/\(status)")
-        #expect(outcome.status == 1)
+        let outcome = try post("/\(status)", "--give-up-after", "1s")
+        #expect(outcome.status == 75)
         #expect(
             outcome.errorOutput.contains("answered \(status), a redirect to \(region.address)/200."),
             "\(outcome.errorOutput)"

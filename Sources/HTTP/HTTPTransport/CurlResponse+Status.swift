@@ -99,6 +99,13 @@ extension RegionUnavailable {
         mayBeLimit = response.status == 503
     }
 
+    /// Creates the error for a redirect or a ``CurlResponse/configurationError``, neither of which is due to the load.
+    init(denial description: String, quoting quote: String = "", _ response: CurlResponse) {
+        self.init(own: description, quoting: quote, isUnreachable: true)
+        retryAfterMilliseconds = response.retryAfterMilliseconds
+        isDenied = true
+    }
+
     /// Creates the error for a request that got no response.
     init(_ error: CurlError, from address: String, hidingHost: Bool = false) {
         let reason = hidingHost ? error.generalReason ?? error.reason : error.reason

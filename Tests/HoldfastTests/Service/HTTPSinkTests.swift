@@ -73,13 +73,16 @@ import Testing
         await controller.close()
     }
 
-    @Test("a response about credentials, a proxy or the path blames no write, and is no sign of life")
+    @Test("a redirect, or a response about credentials, a proxy or the path, blames no write and is no sign of life")
     func misconfigured() async throws {
         let batch = try await firstBatch()
-        for status in [401, 403, 404, 405, 407, 410, 414, 415, 431, 501, 511] {
+        for status in [301, 302, 307, 401, 403, 404, 405, 407, 410, 414, 415, 431, 501, 511] {
             #expect(try await failure(of: batch, to: "\(region.address)/\(status)").isUnreachable, "\(status)")
             await #expect(throws: RegionUnavailable.self, "\(status)") { try await sink("\(status)").probe() }
         }
+        var invalid = try sink("200")
+        invalid.headers = ["Authorization": "Bearer token\n"]
+        await #expect(throws: RegionUnavailable.self) { try await invalid.send(batch) }
         await controller.close()
     }
 
@@ -98,7 +101,7 @@ import Testing
         let batch = try await firstBatch()
         // The server must be faster than the client at least once.
         for _ in 0..<20 { try await sink("endless").send(batch) }
-        await #expect(throws: ReplayMisdirected.self) { try await sink("endless_redirect").send(batch) }
+        await #expect(throws: RegionUnavailable.self) { try await sink("endless_redirect").send(batch) }
         await #expect(throws: RegionUnavailable.self) { try await sink("endless_headers").send(batch) }
         await controller.close()
     }

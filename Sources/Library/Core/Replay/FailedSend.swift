@@ -13,7 +13,7 @@ package struct FailedSend: Sendable, Hashable {
         case unavailable
         /// The send took longer than the settings allow.
         case timeout
-        /// A retry cannot help, for example because the region's address has changed.
+        /// The sink has thrown ``ReplayMisdirected``, which pauses the replay.
         case misdirected
     }
 
