@@ -83,7 +83,7 @@ private final class LimitedTarget: ReplayTarget {
 
     @Test("a region that was away answers a probe within a second of its return, and gets its writes without a wait")
     func back() async throws {
-        let time = SteppedTime()
+        let time = SteppedTime(napMillisecondsMax: 1000)
         let deployment = try await Deployment(suspectAfterMilliseconds: 60_000, source: time)
         let controller = deployment.controller
         // The wait after a failure is random, up to five seconds. Without probes, one of the outages would end late.
@@ -106,6 +106,35 @@ private final class LimitedTarget: ReplayTarget {
             #expect(target.received.sequences == [sequence])
         }
         await controller.close()
+    }
+
+    /// The times of the probes in the first `milliseconds` of an outage, with a deadline of 20 seconds.
+    private func failingProbes(for milliseconds: Int64, retryAfter: Int64? = nil) -> [Int64] {
+        var schedule = ProbeSchedule(heardAt: 0)
+        var times: [Int64] = []
+        var now: Int64 = 0
+        while now < milliseconds {
+            times.append(now)
+            schedule.yield(milliseconds: retryAfter, at: now)
+            schedule.recordFailure(retryAfterMilliseconds: retryAfter, at: now)
+            now = schedule.nextProbe(after: now, suspectAfter: 20_000, at: now)
+        }
+        return times
+    }
+
+    @Test("failing probes are under a second apart for ten seconds, and then back off to the idle interval")
+    func backoff() {
+        let times = failingProbes(for: 60_000)
+        let gaps = zip(times, times.dropFirst()).map { (after: $0, length: $1 - $0) }
+        #expect(gaps.allSatisfy { $0.length < 1000 || $0.after > 10_000 }, "\(times)")
+        #expect(gaps.allSatisfy { $0.length == 5000 || $0.after < 20_000 }, "\(times)")
+        #expect(times.contains { (18_000..<20_000).contains($0) }, "None comes shortly before the deadline: \(times)")
+        #expect((30...40).contains(times.count), "\(times)")
+    }
+
+    @Test("during a Retry-After, probes come only while they can avert the suspicion") func retryAfter() {
+        let times = failingProbes(for: 90_000, retryAfter: 60_000)
+        #expect(times == [0, 10_000, 15_000, 17_500, 18_750, 79_250])
     }
 
     @Test(

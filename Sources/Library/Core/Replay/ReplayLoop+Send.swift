@@ -201,7 +201,9 @@ extension ReplayLoop {
         // This follows the start of the backoff, so that the response to a probe is a new heartbeat and can end it.
         let mustWait = isRateLimited || cause.retryAfterMilliseconds ?? 0 > 0
         replay.probes?.yield(milliseconds: mustWait ? wait.end - elapsed : nil)
-        if !mustWait || !cause.isSignOfLife { replay.probes?.recordFailure() }
+        if !mustWait || !cause.isSignOfLife {
+            replay.probes?.recordFailure(retryAfterMilliseconds: cause.retryAfterMilliseconds)
+        }
     }
 
     /// Updates congestion control after a failure that no rate limit explains, and starts the backoff.

@@ -11,7 +11,8 @@ public protocol ReplayTarget: Sendable {
     ///
     /// The service calls this several times per `suspectAfterMilliseconds`, even during a send, and counts each success
     /// as a heartbeat. A probe must change nothing in the region, and must return promptly when its task is cancelled.
-    /// The service probes less often while a batch waits for the region's rate limit.
+    /// The service probes less often while a batch waits for the region's rate limit, or after a probe has thrown
+    /// ``RegionUnavailable`` with a delay.
     func probe() async throws
 
     /// Delivers a write-ahead log message to the region's `ReplicatedDatabase`, and returns the result.
