@@ -617,7 +617,7 @@ MUTANTS = [
     (
         "a demanded receipt may be absent",
         "Sources/HTTP/HTTPTransport/HTTPSink.swift",
-        "guard receipt == expected ||",
+        "guard hasReceipt ||",
         "@ ON ||",
         "ReceiptTests",
     ),
@@ -714,8 +714,8 @@ MUTANTS = [
     ),
     (
         "probes use up a limit on requests",
-        CORE + "Replay/ReplayProbes.swift",
-        "now >= state.yieldsUntil",
+        CORE + "Replay/ProbeSchedule.swift",
+        "now >= yieldsUntil",
         "@ || ON",
         "ReplayProbeTests/limited",
     ),
@@ -728,7 +728,7 @@ MUTANTS = [
     ),
     (
         "simulation: no probe comes shortly before a region's deadline",
-        CORE + "Replay/ReplayProbes.swift",
+        CORE + "Replay/ProbeSchedule.swift",
         "left > usual / 3",
         "@ && !ON",
         "SimulationTests/detection",

@@ -120,6 +120,17 @@ import Testing
         #expect(try queue() == (5, 0, false))
     }
 
+    @Test("a region owes replay --post its receipts until --receipts is given alone") func receipts() throws {
+        try region.respond(#"{"Holdfast-Applied":"RECEIPT"}"#)
+        #expect(try post("/scripted").status == 0)
+        try receiver.store.run("region replay", "--region", "eu", "--receipts", "auto", "--rate", "1000")
+        try receiver.store.run("append", "--region", "eu", input: ToolStore.lines(6...6))
+        let refused = try post("/200", "--give-up-after", "1s")
+        #expect(refused.status == 75 && refused.errorOutput.contains("--receipts auto"), "\(refused.errorOutput)")
+        try receiver.store.run("region replay", "--region", "eu", "--receipts", "auto")
+        #expect(try post("/200", "--give-up-after", "1min").status == 0)
+    }
+
     @Test("replay --post waits for as long as the region's answer asks") func retryAfter() throws {
         let outcome = try post("/once", "--format", "json", "--verbose")
         #expect(outcome.status == 0, "\(outcome.errorOutput)")

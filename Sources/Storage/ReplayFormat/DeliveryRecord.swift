@@ -3,13 +3,16 @@ package import RegionFailover
 
 /// What the store knows about the deliveries to one region: a row of the table `controller`.
 package struct DeliveryRecord: Sendable, Hashable {
-    /// The receipts that one URL has given without exception.
+    /// The record that the region has given a receipt over HTTP.
+    ///
+    /// Only its presence matters. The fields serve the probation of command version 12, whose log entries must keep
+    /// their effect.
     package struct Receipts: Sendable, Hashable {
-        /// A hash of the URL.
+        /// A hash of the URL, or 0.
         package var address: UInt64
-        /// When the first of them was acknowledged.
+        /// When the first receipt was acknowledged.
         package var since: Timestamp
-        /// Whether they have lasted for ``DeliveryRecord/probationMilliseconds``.
+        /// Whether the probation is over.
         package var areDemanded = false
     }
 
@@ -33,6 +36,7 @@ package struct DeliveryRecord: Sendable, Hashable {
     package var confirmed: WriteIdentity?
     /// How often `clear-resync` has forgotten ``confirmed``, which invalidates the responses that were under way.
     package var resyncs: UInt32 = 0
+    /// Set once the region has given a receipt, after which it owes one for every batch over HTTP.
     package var receipts: Receipts?
     /// The last position that may have reached the region with the key of an earlier dead letter.
     ///
@@ -46,15 +50,21 @@ package struct DeliveryRecord: Sendable, Hashable {
     /// The outbox plugs that have requested leases for the region since its last resync.
     package var outboxes = KnownOutboxes()
 
-    /// How long a URL must give receipts before they are demanded, so that its servers can be upgraded one at a time.
-    package static let probationMilliseconds: Int64 = 600_000
+    /// The length of a URL's probation under command version 12.
+    private static let probationMilliseconds: Int64 = 600_000
 
     package init() {}
 
     /// Takes note of a response that has counted as a delivery.
-    package mutating func add(_ report: DeliveryReport, now: Timestamp) {
+    ///
+    /// `keepsReceipts`: False under command version 12, in which another URL or a missing receipt restarts the record.
+    package mutating func add(_ report: DeliveryReport, keepsReceipts: Bool, now: Timestamp) {
         if let write = report.confirmed, report.resyncs == resyncs { confirmed = write }
         guard let address = report.address else { return }
+        if keepsReceipts {
+            if report.confirmed != nil { recordReceipt(now: now) }
+            return
+        }
         guard report.confirmed != nil else {
             receipts = nil
             return
@@ -62,6 +72,11 @@ package struct DeliveryRecord: Sendable, Hashable {
         var known = receipts.flatMap { $0.address == address ? $0 : nil } ?? Receipts(address: address, since: now)
         if now.milliseconds(since: known.since) >= Self.probationMilliseconds { known.areDemanded = true }
         receipts = known
+    }
+
+    /// Records that the region has given a receipt over HTTP.
+    package mutating func recordReceipt(now: Timestamp) {
+        receipts = receipts ?? Receipts(address: 0, since: now, areDemanded: true)
     }
 
     /// Records that the queue lacks a write which is newer than its entries before `position`.
@@ -138,7 +153,7 @@ package struct DeliveryReport: Sendable, Hashable {
     package var confirmed: WriteIdentity?
     /// The value of ``DeliveryRecord/resyncs`` when the batch was read.
     package var resyncs: UInt32
-    /// A hash of the URL; nil if the batch was not sent over HTTP.
+    /// If this and ``confirmed`` are set, the receipt came over HTTP; only command version 12 reads the value.
     package var address: UInt64?
     /// The ``RegionRow/deadLetterGeneration`` at which the batch has overtaken no dead letter; nil if it may have.
     package var heldBackAt: UInt64?

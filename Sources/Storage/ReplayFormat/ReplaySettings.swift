@@ -36,11 +36,11 @@ public struct ReplaySettings: Sendable, Hashable {
 
     /// Whether a response over HTTP counts as a delivery only with the header `Holdfast-Applied`.
     public enum Receipts: String, Sendable, Hashable, CaseIterable {
-        /// Receipts are demanded once the URL has given them for ten minutes without exception.
+        /// Receipts are demanded once the region has given one, whatever its URL. A web page never counts without one.
         case auto
         /// Receipts are always demanded.
         case required
-        /// Receipts are never demanded.
+        /// Receipts are never demanded, and a web page counts too.
         case off
     }
 
@@ -73,6 +73,8 @@ public struct ReplaySettings: Sendable, Hashable {
     /// What happens to an entry after ``attemptsMax`` attempts.
     public var exhaustion: Exhaustion
     /// Whether the receiver must give a receipt for each batch.
+    ///
+    /// Storing a different value forgets that the region has given receipts; storing the same one does not.
     public var receipts = Receipts.auto
 
     /// The defaults: no limit for the rate or the attempts.

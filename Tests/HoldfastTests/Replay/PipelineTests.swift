@@ -80,6 +80,25 @@ import Testing
         }
     }
 
+    /// A region that gives its only receipt for one batch, after a proxy has responded to the next one.
+    private final class OvertakenRegion: NegotiatingTarget {
+        private let first: UInt64
+        private let overtaken = QueueSignal()
+
+        init(receiptAt first: UInt64) { self.first = first }
+
+        func probe() {}
+        func send(_ batch: ReplayBatch) { Issue.record("The batch was sent without negotiation.") }
+
+        func send(_ batch: ReplayBatch, _ options: SendOptions) async throws -> ReceiverFeatures {
+            if batch.first == first { await overtaken.wait(for: nil, after: 0) }
+            if batch.first > first { overtaken.wakeAll() }
+            guard batch.deliveries.receipts == nil else { throw RegionUnavailable("200", withoutReceiptFor: batch) }
+            batch.response?.withLock { $0.hasReceipt = batch.first == first }
+            return ReceiverFeatures(headers: ["holdfast-window": "4"])
+        }
+    }
+
     /// A clock at a twentieth of the real speed, so that a busy machine does not make responses late and close the window.
     private struct SlowTime: TimeSource {
         var wallMilliseconds: Int64 { SystemTime().wallMilliseconds }
@@ -157,6 +176,14 @@ import Testing
         }
         #expect(region.stalled.withLock { $0.map(\.first).sorted() } == [201, 211, 221, 231])
         #expect(try await queued() == 800)
+        await controller.close()
+    }
+
+    @Test("the batches in flight behind a region's first receipt owe one too") func firstReceipt() async throws {
+        try await run((1...1000).map { write($0) }, to: OvertakenRegion(receiptAt: 201), entries: 10) {
+            try await queued() < 800
+        }
+        #expect(try await queued() == 790)
         await controller.close()
     }
 

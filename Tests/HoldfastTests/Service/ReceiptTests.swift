@@ -66,29 +66,98 @@ import Testing
         await controller.close()
     }
 
-    @Test("a URL must give receipts once it has done so for ten minutes without exception") func probation()
+    /// Queues a write, lets a new service send it to `path`, and returns whether the response has counted.
+    private func isDelivered(by response: String, at path: String = "/scripted") async throws -> Bool {
+        try region.respond(response)
+        try await controller.append(key: "k", value: "v", to: "eu")
+        let url = try #require(URL(string: region.address + path))
+        let service = ReplayService(controller, sinks: ["eu": HTTPSink(url: url)])
+        let running = Task { try await service.run() }
+        defer { running.cancel() }
+        try await until {
+            try await controller.pendingCount(for: "eu") == 0 || service.status(of: "eu")?.lastError != nil
+        }
+        service.shutDown()
+        try await running.value
+        return try await controller.pendingCount(for: "eu") == 0
+    }
+
+    private func set(_ receipts: ReplaySettings.Receipts) async throws {
+        var settings = ReplaySettings()
+        settings.receipts = receipts
+        try await controller.setReplaySettings(settings, for: "eu")
+    }
+
+    @Test("a region owes receipts from its first one on, at any URL, until the setting changes") func owed()
         async throws
     {
-        try region.respond(Self.receipt)
-        try await replaying { try await until { try await controller.pendingCount(for: "eu") == 0 } }
-        try await controller.append(key: "k", value: "v", to: "eu")
-        let first = try await record()
-        let (address, since) = try #require(first.receipts.map { ($0.address, $0.since) })
-        func after(_ responses: [(minutes: Int64, hasReceipt: Bool)], of address: UInt64) -> DeliveryRecord {
-            responses.reduce(into: first) { record, response in
-                let write = response.hasReceipt ? first.confirmed : nil
-                let report = DeliveryReport(confirmed: write, resyncs: 0, address: address, heldBackAt: nil)
-                record.add(report, now: since.advanced(by: response.minutes * 60_000))
-            }
+        #expect(try await isDelivered(by: "{}"))
+        #expect(try await isDelivered(by: Self.receipt))
+        #expect(try await !isDelivered(by: "{}"))
+        // A program stores its settings at each start.
+        try await set(.auto)
+        #expect(try await !isDelivered(by: "{}", at: "/200"))
+        try await set(.required)
+        try await set(.auto)
+        #expect(try await isDelivered(by: "{}"))
+        await controller.close()
+    }
+
+    @Test("a closure owes no receipts, and neither starts nor ends the demand for them") func closure() async throws {
+        for owesReceipts in [false, true] {
+            try await controller.append(key: "k", value: "v", to: "eu")
+            let service = ReplayService(controller, sinks: ["eu": { _ in }])
+            let running = Task { try await service.run() }
+            try await until { try await controller.pendingCount(for: "eu") == 0 }
+            service.shutDown()
+            try await running.value
+            #expect(try await isDelivered(by: "{}") == !owesReceipts)
+            #expect(try await isDelivered(by: Self.receipt))
         }
-        let demanding = after([(10, true)], of: address)
-        #expect(try await failure("{}") { $0.deliveries = demanding } is RegionUnavailable)
-        #expect(try await failure("{}") { ($0.deliveries, $0.receipts) = (demanding, .off) } == nil)
-        let lenient = [
-            after([(9, true)], of: address), after([(5, false), (6, true), (11, true)], of: address),
-            after([(1, true), (11, true)], of: address &+ 1),
-        ]
-        for record in lenient { #expect(try await failure("{}") { $0.deliveries = record } == nil) }
+        await controller.close()
+    }
+
+    @Test("a receipt whose probation has begun under command version 12 is owed, and that version can still end it")
+    func probation() async throws {
+        let report = DeliveryReport(
+            confirmed: WriteIdentity(origin: "us", incarnation: 1, sequence: 1),
+            resyncs: 0,
+            address: 7,
+            heldBackAt: nil
+        )
+        var (record, unconfirmed) = (DeliveryRecord(), report)
+        unconfirmed.confirmed = nil
+        record.add(report, keepsReceipts: false, now: controller.now)
+        record.add(unconfirmed, keepsReceipts: true, now: controller.now)
+        #expect(try await failure("{}") { $0.deliveries = record } is RegionUnavailable)
+        record.add(unconfirmed, keepsReceipts: false, now: controller.now)
+        #expect(record.receipts == nil)
+        await controller.close()
+    }
+
+    @Test("with receipts off, a web page is a delivery and a heartbeat, but a 207 or a broken response is not")
+    func off() async throws {
+        let page = #"{"Content-Type":"text/html","text":"<p>Thank you</p>"}"#
+        #expect(try await !isDelivered(by: page))
+        try await set(.off)
+        #expect(try await !isDelivered(by: #"{"status":207}"#))
+        #expect(try await !isDelivered(by: page, at: "/broken"))
+        #expect(try await isDelivered(by: page))
+        // The queue is empty, so only a probe can get a response.
+        try await controller.configure(
+            FailoverConfiguration(local: "us", regions: ["us", "eu"], suspectAfterMilliseconds: 400)
+        )
+        let heartbeats = LocalQueues(controller).heartbeats
+        let known = heartbeats.version(of: "eu")
+        try await replaying { try await until { heartbeats.version(of: "eu") != known } }
+        await controller.close()
+    }
+
+    @Test("a probe that is denied or redirected reports the delay in Retry-After", arguments: [302, 401])
+    func deniedProbe(status: Int) async throws {
+        try region.respond(#"{"status":\#(status),"Retry-After":"60"}"#)
+        let error = await #expect(throws: RegionUnavailable.self) { try await sink.probe() }
+        #expect(error?.retryAfterMilliseconds == 60_000)
         await controller.close()
     }
 
@@ -113,9 +182,7 @@ import Testing
         arguments: [(true, ReplaySettings.Receipts.auto), (true, .off), (false, .auto)]
     )
     func laterEpoch(hasLeases: Bool, receipts: ReplaySettings.Receipts) async throws {
-        var settings = ReplaySettings()
-        settings.receipts = receipts
-        try await controller.setReplaySettings(settings, for: "eu")
+        try await set(receipts)
         try await LocalQueues(controller).commit(.setLease(hasLeases ? 1000 : nil))
         try region.respond(#"{"Holdfast-Applied":"RECEIPT","Holdfast-Epoch":"5"}"#)
         try await replaying {

@@ -76,7 +76,10 @@ extension Region {
         @Option(help: ArgumentHelp("The upper limit of the retry delay.", valueName: "duration"))
         var backoffMax: DurationArgument?
         @Option(
-            help: "Whether a response needs the header Holdfast-Applied; auto demands it after ten minutes with it."
+            help: """
+                Whether a response needs the header Holdfast-Applied. auto demands it once the region has sent it, \
+                and off accepts even a web page. Given alone, this option forgets that the region has sent it.
+                """
         )
         var receipts: ReceiptsArgument?
         @OptionGroup var format: FormatOption

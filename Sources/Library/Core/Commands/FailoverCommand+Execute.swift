@@ -19,6 +19,7 @@ extension FailoverCommand {
     ) throws(HoldfastError) -> FailoverOutcome {
         transaction.hasParkingRules = version >= Self.parkingVersion
         transaction.hasDeliveryRules = version >= Self.deliveryVersion
+        transaction.keepsReceipts = version >= Self.keptReceiptsVersion
         if case .configure(let new, let limits, let force, let ifEpoch) = self {
             return try Self.configure(
                 new,

@@ -238,6 +238,8 @@ extension FailoverCommand {
     /// From this version on, the store records the boundaries of appends, what the regions have responded, the queue
     /// position at which a marked region lacks writes, and hashes of writes that expose a reused identity.
     package static let deliveryVersion: UInt32 = 12
+    /// From this version on, the store remembers a region's first receipt until the setting `receipts` changes.
+    static let keptReceiptsVersion: UInt32 = 13
     /// From this version on, an acknowledgement can park entries, a transaction can complete an ``OrderCheck``, a discard
     /// does not hide a new dead letter, and a retry under `parkKey` may exceed the limits.
     package static let parkingVersion: UInt32 = 13

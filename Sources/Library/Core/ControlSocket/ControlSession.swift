@@ -144,13 +144,7 @@ package final class ControlSession: Sendable {
         let (fields, epoch, store) = (request.members, try request.members.epoch(), target.store)
         if request.kind == "change-replay" {
             let region = try fields.region()
-            return try await target.replace(
-                ifEpoch: epoch,
-                { try $0.changed(by: fields) },
-                by: { .setReplaySettings(region, $0) }
-            ) {
-                try await store.replaySettings(for: region)
-            }.members(region)
+            return try await target.changeReplaySettings(of: region, ifEpoch: epoch, by: fields).members(region)
         }
         if let region: RegionID = try fields.optional("region") {
             return try await target.changeLimits(of: region, ifEpoch: epoch) { try $0.changed(by: fields) }.members

@@ -61,6 +61,34 @@ extension ControlTarget {
         )
     }
 
+    /// Changes the replay settings that `fields` names.
+    ///
+    /// Setting only `receipts` forgets that the region has given any, even if the value stays the same. Beside other
+    /// settings it does not, because a client may return all that it has read, or declare them at each start.
+    func changeReplaySettings(of region: RegionID, ifEpoch: UInt64?, by fields: JSONFields) async throws
+        -> ReplaySettings
+    {
+        func change(by fields: JSONFields) async throws -> ReplaySettings {
+            try await replace(
+                ifEpoch: ifEpoch,
+                { try $0.changed(by: fields) },
+                by: { .setReplaySettings(region, $0) },
+                reading: { try await store.replaySettings(for: region) }
+            )
+        }
+        let namesOthers = ReplaySettings.names.contains { $0 != "region" && $0 != "receipts" && fields.contains($0) }
+        if !namesOthers, try fields.optional("receipts", String.self) == ReplaySettings.Receipts.auto.rawValue {
+            _ = try await linearizableMachine()
+            let record = try await store.read { (view) throws(HoldfastError) in try view.deliveries(to: region) }
+            // The store forgets only when the value changes. For a region that owes receipts, `required` demands the
+            // same as `auto`, so nothing is lost or stalled if the second change does not follow.
+            if record.receipts != nil {
+                _ = try await change(by: ["receipts": ReplaySettings.Receipts.required.rawValue])
+            }
+        }
+        return try await change(by: fields)
+    }
+
     func replace<Settings>(
         ifEpoch: UInt64?,
         _ change: (Settings) throws -> Settings,

@@ -42,6 +42,8 @@ package struct ProbeResponse: Sendable {
     package var isMissing: Bool
     /// The highest epoch that the receiver has seen, if it says so.
     package var epoch: UInt64?
+    /// Whether the server responds with web pages, which show that the region is alive only if receipts are off.
+    package var isWebPage = false
 
     package init(delayMilliseconds: Int64? = nil, isMissing: Bool = false, epoch: UInt64? = nil) {
         self.delayMilliseconds = delayMilliseconds

@@ -133,13 +133,9 @@ extension ReplayLoop {
 
     /// Acknowledges the leading delivered batches with one command, if that is due.
     private func acknowledgeDelivered(_ window: inout SendWindow) async throws(HoldfastError) {
-        let done = window.acknowledgeable(at: elapsed)
-        guard let last = done.last else { return }
+        let done = checkReceipts(of: window.acknowledgeable(at: elapsed))
+        guard !done.isEmpty else { return }
         for flight in done { noteFindings(flight.batch) }
-        // One acknowledgement reports for all of these batches, so any missing receipt must show in it.
-        if done.contains(where: { $0.batch.response?.withLock(\.hasReceipt) == false }) {
-            last.batch.response?.withLock { $0.hasReceipt = false }
-        }
         try await acknowledge(done.map(\.batch))
         for flight in done {
             guard let attempt = flight.result.attempt.withLock({ $0 }) else { continue }

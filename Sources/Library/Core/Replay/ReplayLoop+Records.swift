@@ -19,6 +19,30 @@ extension ReplayLoop {
         }
     }
 
+    /// Fails the first of a pipeline's delivered batches that owes a receipt, and returns those before it.
+    ///
+    /// The sink knows only of the receipts that were stored when its batch was read. Nor could it go by the responses
+    /// that it has seen, because a proxy's can overtake the receiver's response to an earlier batch.
+    func checkReceipts(of delivered: [SendWindow.Flight]) -> [SendWindow.Flight] {
+        guard snapshot.settings.receipts == .auto else { return delivered }
+        for (index, flight) in delivered.enumerated() {
+            guard let hasReceipt = flight.batch.response?.withLock({ $0.hasReceipt }) else { continue }
+            if deliveries.receipts == nil {
+                if hasReceipt { deliveries.recordReceipt(now: queues.now) }
+            } else if !hasReceipt {
+                var batch = flight.batch
+                batch.deliveries = deliveries
+                let outcome = ReplaySend.Outcome.unavailable(
+                    RegionUnavailable("The region answered 2xx", withoutReceiptFor: batch)
+                )
+                flight.result.attempt.withLock { $0?.outcome = outcome }
+                replay.record(outcome, of: batch)
+                return Array(delivered.prefix(index))
+            }
+        }
+        return delivered
+    }
+
     /// Stores what batches and probes have found out.
     func recordFindings() async throws(HoldfastError) {
         let findings = replay.findings.withLock { $0 }

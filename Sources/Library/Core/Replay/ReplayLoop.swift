@@ -80,6 +80,7 @@ final class ReplayLoop {
     /// Adapts the state to a new snapshot of the same queue.
     func beginStep(with snapshot: Snapshot) {
         (self.snapshot, deliveries) = (snapshot, snapshot.deliveries)
+        replay.probes?.acceptsWebPages.withLock { $0 = snapshot.settings.receipts == .off }
         // Cancel the backoff on a pause or on new settings, so that the resume or the settings take effect at once.
         if snapshot.row.isPaused || snapshot.settings != pace.settings { wait.skip() }
         pace.set(snapshot.settings)

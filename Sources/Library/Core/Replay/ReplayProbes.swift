@@ -9,6 +9,8 @@ internal import ReplayStore
 final class ReplayProbes: Sendable {
     /// False under write-ahead replication, where only a response from the database shows that a region is alive.
     let areHeartbeats = Lock(true)
+    /// Whether a web page counts as the region's own response.
+    let acceptsWebPages = Lock(false)
     /// The record of the region's deliveries, as the replay has last read it.
     let deliveries = Lock(DeliveryRecord())
     private let findings: Lock<RegionFindings>
@@ -101,6 +103,9 @@ final class ReplayProbes: Sendable {
             }
             guard let response else { return recordFailure() }
             if let delay = response.delayMilliseconds { yield(milliseconds: delay) }
+            guard !response.isWebPage || acceptsWebPages.withLock({ $0 }) else {
+                return recordFailure(retryAfterMilliseconds: response.delayMilliseconds)
+            }
             let isNews = findings.withLock { findings in
                 if response.isMissing { findings.missing = known.resyncs }
                 return findings.add(epoch: response.epoch) || response.isMissing

@@ -1,4 +1,5 @@
-internal import ReplayStore
+internal import ReplayFormat
+package import ReplayStore
 
 /// An error that can describe itself without any text of a receiver.
 package protocol SummarizedError: Error {
@@ -36,6 +37,20 @@ extension RegionUnavailable: SummarizedError {
     package init(own text: String, quoting quote: String = "", isUnreachable: Bool = false) {
         self.init(text + quote, isUnreachable: isUnreachable)
         summary = text
+    }
+
+    /// Creates the error for a success that lacks the receipt for `batch`; `response` says who has responded, and how.
+    package init(_ response: String, withoutReceiptFor batch: ReplayBatch) {
+        let advice =
+            batch.receipts == .required || batch.deliveries.receipts != nil
+            ? "If the receiver gives no receipts now, run 'holdfast region replay STORE --region \(batch.region) "
+                + "--receipts auto', or 'off' while replicas are being upgraded"
+            : "The receiver must take the receipt from the batch's last line"
+        self.init(
+            own: "\(response) without the receipt '\(DeliveryHeader.applied): \(batch.receipt)', so the batch stays "
+                + "queued. Check the proxy's routes. \(advice)",
+            isUnreachable: true
+        )
     }
 }
 

@@ -52,6 +52,8 @@ final class StoreCore {
     var requeues = RequeueValidity.valid(trace: nil)
     /// See ``StoreTransaction/hasDeliveryRules``.
     var hasDeliveryRules = true
+    /// See ``StoreTransaction/keepsReceipts``.
+    var keepsReceipts = true
     /// The error for an append that would store new writes while the disk is full; nil if the disk has space.
     var spaceRefusal: HoldfastError?
     /// See ``StoreTransaction/hasParkingRules``.

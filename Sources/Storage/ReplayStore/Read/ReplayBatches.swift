@@ -47,13 +47,14 @@ public struct ReplayBatch: Sendable {
         package var isMissing = false
         /// The highest epoch that the receiver has seen, if it says so.
         package var epoch: UInt64?
-        /// A hash of the URL that has responded; nil for another transport than HTTP.
-        package var address: UInt64?
-        /// Whether the region has given a receipt, which any other transport does by returning.
-        package var hasReceipt = true
+        /// Whether the HTTP response had a receipt; nil for another transport, which confirms a batch by returning.
+        package var hasReceipt: Bool?
 
         package init() {}
     }
+
+    /// The value of `Holdfast-Applied` that confirms this batch.
+    package var receipt: String { "\(region)/\(through)" }
 
     /// Reports that the region lacks ``confirmed``, so that the replay marks it as needing a resync.
     ///
@@ -111,9 +112,10 @@ public struct ReplayBatch: Sendable {
         for entry in heldBack { sent.heldBack.extend(by: entry.position) }
         sent.report = response?.withLock { response in
             DeliveryReport(
-                confirmed: response.hasReceipt ? entries.lastIdentity : nil,
+                confirmed: response.hasReceipt == false ? nil : entries.lastIdentity,
                 resyncs: deliveries.resyncs,
-                address: response.address,
+                // Under command version 12, another address would restart the probation that older members rely on.
+                address: response.hasReceipt == true ? deliveries.receipts?.address ?? 0 : nil,
                 heldBackAt: heldBackAt
             )
         }

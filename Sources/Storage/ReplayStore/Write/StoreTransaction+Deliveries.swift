@@ -10,6 +10,12 @@ extension StoreTransaction {
         nonmutating set { core.hasDeliveryRules = newValue }
     }
 
+    /// Whether a region's receipt is remembered until the setting changes; false under an earlier command version.
+    package var keepsReceipts: Bool {
+        get { core.keepsReceipts }
+        nonmutating set { core.keepsReceipts = newValue }
+    }
+
     /// Keeps earlier releases from opening the store, before it gets something that they would take for damage.
     func requireDeliveryFeature() {
         guard core.superblock.incompatibleFeatures & Superblock.deliveryFeature == 0 else { return }
@@ -49,8 +55,8 @@ extension StoreTransaction {
     ) throws(HoldfastError) {
         let generation = hasParkingRules ? before.deadLetterGeneration : before.parkedTotal
         guard report != nil || before.counters.dead > 0 else { return }
-        try changeDeliveries(of: queue) { record in
-            if let report { record.add(report, now: now) }
+        try changeDeliveries(of: queue) { [keepsReceipts = core.keepsReceipts] record in
+            if let report { record.add(report, keepsReceipts: keepsReceipts, now: now) }
             guard before.counters.dead > 0 else { return }
             let known = record.overtakenThrough ?? before.headPosition - 1
             record.overtakenThrough = report?.heldBackAt == generation ? known : max(known, position)
