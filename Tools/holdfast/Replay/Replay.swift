@@ -20,8 +20,7 @@ struct Replay: AsyncParsableCommand {
                            unavailable: retried after Retry-After (at most 5 minutes)
               401-407, 410, 411, 414, 415, 417, 426, 431, 494-497, 501, 505, 508, 511
                            wrong credentials, proxy, path or headers: also retried
-              3xx          the region has moved: the replay exits with code 1 and reports
-                           the new address, but does not follow the redirect
+              3xx          a redirect: also retried, and not followed
               any other    refused: counts towards 'region replay --attempts-max'
 
             Additional headers, such as a token or another Content-Type, come from a file (--headers) or from the \
@@ -185,9 +184,6 @@ struct Replay: AsyncParsableCommand {
             let caution = pause.needsResync ? " \(ResyncAdvice.keepPause)" : ""
             let text = "The replay to region '\(region)' is paused\(why).\(caution)"
             return Failure(.other, code: "paused", text, next: "holdfast region resume \(store) --region \(region)")
-        case .misdirected(let reason):
-            let text = "Sending has stopped for region '\(region)': \(printable(reason))"
-            return Failure(.other, code: "redirected", text)
         case .gaveUp(let milliseconds, let error):
             let why = error.map { " Store error: \(Failure($0.at(argument.store)).message)" } ?? ""
             let text = "No entry has left the queue of region '\(region)' for \(durationText(milliseconds)).\(why)"

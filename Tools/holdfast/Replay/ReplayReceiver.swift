@@ -42,8 +42,6 @@ final class ReplayReceiver: Sendable {
         /// Whether the replay is shutting down, in which case a killed command is not reported as a timeout.
         var isEnding = false
         var isOutputClosed = false
-        /// Why sending has stopped, if the region has moved to another address.
-        var misdirected: String?
         /// The number of failed sends in total, and since the last success.
         var failures: UInt64 = 0
         var failuresInRow: UInt64 = 0
@@ -98,9 +96,6 @@ final class ReplayReceiver: Sendable {
     /// Whether a send failed because the reader of standard output has closed it.
     var isOutputClosed: Bool { state.withLock(\.isOutputClosed) }
 
-    /// Why sending has stopped, if the region's server has responded with a redirect; otherwise nil.
-    var misdirected: String? { state.withLock(\.misdirected) }
-
     func endProgress() { state.withLock { $0.progress?.end() } }
 
     /// Records that the replay is shutting down, so that a killed command is not reported as a timeout.
@@ -120,7 +115,6 @@ final class ReplayReceiver: Sendable {
     /// cancels this send, and that cancellation is not counted as another failure.
     private func record(_ batch: ReplayBatch, isPipelined: Bool = false, _ send: () async throws -> Void) async throws {
         if isOutputClosed { throw RegionUnavailable(own: Self.closedText) }
-        if let misdirected { throw RegionUnavailable(misdirected) }
         let started = System.monotonicNanoseconds
         func milliseconds() -> UInt64 { (System.monotonicNanoseconds - started) / 1_000_000 }
         do {
@@ -133,9 +127,6 @@ final class ReplayReceiver: Sendable {
         } catch let cancelled as CancellationError where isPipelined {
             throw cancelled
         } catch {
-            if let error = error as? ReplayMisdirected { state.withLock { $0.misdirected = error.description } }
-            // Do not report a redirect as a failed send: it ends the replay, which then prints the reason.
-            if let misdirected { throw RegionUnavailable(misdirected) }
             throw fail(batch, error, milliseconds())
         }
         state.withLock { state in

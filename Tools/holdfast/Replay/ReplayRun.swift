@@ -11,8 +11,6 @@ final class ReplayRun: Sendable {
         case cancelled
         /// The reader of standard output has closed it.
         case outputClosed
-        /// The region's server responded with a redirect, with or without a new address.
-        case misdirected(String)
         /// No entry has left the queue for this many milliseconds; includes the store's error if there is one.
         case gaveUp(Int64, HoldfastError?)
         /// The store has an error that waiting does not fix.
@@ -123,7 +121,6 @@ final class ReplayRun: Sendable {
                 return .stop(.storeFailed(error))
             }
             if receiver.isOutputClosed { return .stop(.outputClosed) }
-            if let reason = receiver.misdirected { return .stop(.misdirected(reason)) }
             if once, queue.entries == 0 { return .stop(.empty) }
             if let error = fatalStoreError(&trouble) { return .stop(.storeFailed(error)) }
             let pause = Pause(queue, now: turns.now)
