@@ -51,9 +51,10 @@ final class DetectionScenario: @unchecked Sendable {
         report.note("\(writes) writes a second, Retry-After of \(balancer.delay) ms, failing with \(balancer.failures)")
         if choose([true, false, false]) {
             await expectSuspicion(by: deadline)
+            let asked = balancer.failures.contains(.unavailableWithDelay) ? balancer.delay : 0
             balancer.failures = []
-            // Two responses make a suspect region healthy.
-            await awaitRecovery(within: suspectAfter + 1000)
+            // A suspect region is not probed during its Retry-After. Two responses then make it healthy.
+            await awaitRecovery(within: asked + suspectAfter + 1000)
         } else {
             await expectNoSuspicion(
                 until: deadline - choose([suspectAfter / 10, .random(in: suspectAfter / 10...suspectAfter)])
