@@ -134,7 +134,7 @@ extension Recorder {
         try await run(.appendRequeued(["ap"], frames(newWrites(1)), Requeue(sources: sources)))
     }
 
-    private func park(_ count: UInt64, of region: RegionID, cause: DeadRow.Cause) async throws {
+    func park(_ count: UInt64, of region: RegionID, cause: DeadRow.Cause) async throws {
         let head = try await head(of: region)
         let positions = head.position...(head.position + count - 1)
         let attempts: UInt32 = cause == .attempts ? 8 : 0

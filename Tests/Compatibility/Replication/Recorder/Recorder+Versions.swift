@@ -17,6 +17,7 @@ extension Recorder {
             try await reuseIdentity(version)
             try await failOverWithOldBacklog()
             try await addAndRemoveRegion(version)
+            if version >= 12 { try await recordParkingRules(version) }
             if version >= 6 { try await failDeliveryToPrimary(log: startWALWithMarkedRegion(version), version) }
         }
         try await run(.wal(.stop))

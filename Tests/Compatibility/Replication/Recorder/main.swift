@@ -9,6 +9,7 @@ try await recorder.recordDeliveries()
 try await recorder.recordLostData()
 try await recorder.recordLimits()
 try await recorder.recordOperations()
+try await recorder.recordOrderChecks()
 // A member that installs the snapshot must continue this append's sequence.
 try await recorder.commit(to: ["eu"])
 try await recorder.recordSessionsAndSnapshot()
