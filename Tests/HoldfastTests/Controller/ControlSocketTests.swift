@@ -240,7 +240,7 @@ import Testing
             .setTotalLimits(TotalLimits(entriesMax: 1, bytesMax: 2)), .setReplaySettings("a", settings),
             .setAttempts("a", at: place, 9), .retryDead("a", .key([0xFF, 10]), below: .max),
             .retryDead("a", .all, below: .max), .retryChecked(.all, OrderCheck("a", queue: 1, through: 2)),
-            .recordOvertaking("a", through: place),
+            .recordOvertaking("a", through: 5, ifHead: place),
             .park("a", ParkedEntries(queue: 1, positions: 2...3, cause: .key, attempts: 4, reason: "no")),
             .dropDead("a", .positions([1, .max]), below: .max),
         ]

@@ -58,8 +58,9 @@ extension FailoverCommand {
         case .recordMissingWrite(let region, let resyncs):
             return .events(try transaction.recordMissingWrite(in: region, resyncs: resyncs, now: now))
         case .recordFailure(let region, let failure): try transaction.record(failure, of: region)
-        case .recordOvertaking(let region, let place):
-            try transaction.recordOvertaking(through: place.position, of: region, queue: place.queue)
+        case .recordOvertaking(let region, let position, let head):
+            try transaction.checkQueue(head.queue, of: region)
+            try transaction.recordOvertaking(through: position, of: region, ifHead: head.position)
         case .identifyOutbox(let region, let outbox):
             if let events = try transaction.record(outbox, of: region, now: now) { return .events(events) }
         case .recordEpochSeen(let epoch): return .events(try transaction.recordEpochSeen(epoch, now: now))

@@ -88,7 +88,9 @@ package enum FailoverCommand: Sendable, Hashable {
     /// Stores why a region has not taken the entry at the head of its queue.
     case recordFailure(RegionID, DeliveryRecord.Failure)
     /// Records that the entries up to a position are about to be sent, although one has the key of an earlier dead letter.
-    case recordOvertaking(RegionID, through: QueuePlace)
+    ///
+    /// It can also lower the position again, so it has no effect if an entry has left the queue's head meanwhile.
+    case recordOvertaking(RegionID, through: UInt64, ifHead: QueuePlace)
     /// Wraps a command with preconditions that are checked in its transaction.
     indirect case withContext(FailoverCommand, Context)
 

@@ -274,8 +274,12 @@ package struct ControlOperation: Sendable {
         "take": Self(nil, ["region", "queue", "through"]) { request, _ in
             .take(try request.region(), through: try request.queuePlace("through"))
         },
-        "overtake": Self(nil, ["region", "queue", "through"]) { request, _ in
-            .recordOvertaking(try request.region(), through: try request.queuePlace("through"))
+        "overtake": Self(nil, ["region", "queue", "head", "through"]) { request, _ in
+            .recordOvertaking(
+                try request.region(),
+                through: try request.required("through"),
+                ifHead: try request.queuePlace("head")
+            )
         },
         "set-attempts": Self(nil, ["region", "queue", "position", "attempts"]) { request, _ in
             .setAttempts(try request.region(), at: try request.queuePlace("position"), try request.required("attempts"))
@@ -352,8 +356,8 @@ extension ControlMessage {
             self.init("ack", members)
         case .take(let region, let place):
             self.init("take", ["region": region, "queue": place.queue, "through": place.position])
-        case .recordOvertaking(let region, let place):
-            self.init("overtake", ["region": region, "queue": place.queue, "through": place.position])
+        case .recordOvertaking(let region, let through, let head):
+            self.init("overtake", ["region": region, "queue": head.queue, "head": head.position, "through": through])
         case .dropExcess(let region): self.init("drop-excess", ["region": region])
         case .setLimits(let region, let limits):
             self.init("set-limits", ["region": region] + limits.members)

@@ -59,8 +59,11 @@ extension ReplayLoop {
         else { return true }
         guard !isPipelined else { return false }
         do throws(HoldfastError) {
-            let place = FailoverCommand.QueuePlace(queue: head.queue, position: last)
-            try await queues.commit(.recordOvertaking(region, through: place))
+            let place = FailoverCommand.QueuePlace(queue: head.queue, position: snapshot.row.headPosition)
+            try await queues.commit(.recordOvertaking(region, through: last, ifHead: place))
+            // A resync raises the position too, without moving the head.
+            let before = deliveries.overtakenThrough ?? place.position - 1
+            withdrawal = snapshot.row.needsResync ? nil : .recordOvertaking(region, through: before, ifHead: place)
             // Read the entries again, because an operator may have parked and retried them meanwhile.
             return false
         } catch {
@@ -68,6 +71,12 @@ extension ReplayLoop {
             guard error.code == .unknownCommand else { throw error }
             return true
         }
+    }
+
+    /// Takes back the record for a batch that the region has rejected, and that has therefore overtaken nothing.
+    func withdrawOvertaking() async {
+        // If this fails, a retry merely needs `force`.
+        if let command = withdrawal.take() { _ = try? await queues.commit(command) }
     }
 
     /// Parks the entries at the head of the queue for as long as their keys are held back.

@@ -40,6 +40,7 @@ extension ReplayLoop {
         }
         // The receiver may have refused the batch's size or encoding, so do not blame an entry yet. If one is at fault,
         // the receiver will also refuse a batch that is not enlarged, compressed or pipelined.
+        await withdrawOvertaking()
         attempts += 1
         pace.recordRejection()
         reportFailure(reason)

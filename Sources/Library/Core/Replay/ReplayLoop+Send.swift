@@ -22,6 +22,7 @@ extension ReplayLoop {
     /// Handles the outcome of an attempt: acknowledges the batch, or prepares the retry.
     func handleOutcome(of attempt: ReplaySend.Attempt, batch: ReplayBatch) async throws(HoldfastError) {
         if attempt.outcome.failure != nil { recordFailureOfAppend(attempt, batch) }
+        if case .refused = attempt.outcome { await withdrawOvertaking() } else { withdrawal = nil }
         switch attempt.outcome {
         case .givenBack: return
         case .interrupted:
@@ -112,6 +113,7 @@ extension ReplayLoop {
     /// Retrying here keeps a store error from causing a redelivery of the batch. A position beyond the queue's end is
     /// not retried: the store has gone back, and will give that position to another write.
     func acknowledge(_ batches: [ReplayBatch]) async throws(HoldfastError) {
+        withdrawal = nil
         while true {
             let batch = await accountingForDeadLetters(batches)
             do throws(HoldfastError) {

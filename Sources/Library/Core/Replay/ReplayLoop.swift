@@ -49,6 +49,8 @@ final class ReplayLoop {
     var heartbeatsAtFailure: UInt64?
     /// The keys of the dead letters when they were last read; nil if there are none, or they are unknown.
     var parked: ParkedKeys?
+    /// The command that takes back the last record of overtaking; nil once the region may have applied a batch since.
+    var withdrawal: FailoverCommand?
     /// The cached series of consecutive rejected entries, up to the last dead letter; nil if it must be read from
     /// the store.
     var rejections: Rejections?

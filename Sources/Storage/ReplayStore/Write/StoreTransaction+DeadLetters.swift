@@ -132,13 +132,12 @@ extension StoreTransaction {
     }
 
     /// Records that the region may get entries up to `position` that overtake dead letters of their keys.
-    package mutating func recordOvertaking(through position: UInt64, of region: RegionID, queue number: UInt32)
+    package mutating func recordOvertaking(through position: UInt64, of region: RegionID, ifHead head: UInt64)
         throws(HoldfastError)
     {
-        try checkQueue(number, of: region)
         let queue = try queue(region)
         try checkQueued(position, queue, "Nothing was changed.")
-        try changeDeliveries(of: queue) { $0.overtakenThrough = max(position, $0.overtakenThrough ?? 0) }
+        if queue.row.headPosition == head { try changeDeliveries(of: queue) { $0.overtakenThrough = position } }
     }
 
     /// How many dead letters one transaction has retried or discarded, and whether any selected ones remain.

@@ -19,7 +19,7 @@ extension Recorder {
         batch.heldBack = [(first.position + 2)...(first.position + 3)]
         try await run(.acknowledge("eu", through: first.position + 4, batch: batch, ifEpoch: nil))
         try await append([writes[5]], to: "eu")
-        try await run(.recordOvertaking("eu", through: head(of: "eu")))
+        try await run(.recordOvertaking("eu", through: first.position + 5, ifHead: head(of: "eu")))
         // The key is that of the newest entry, which only the second check has seen.
         writes[6].key = writes[0].key
         for (seen, code) in [(4, .orderUnknown), (5, nil)] as [(UInt64, HoldfastError.Code?)] {
