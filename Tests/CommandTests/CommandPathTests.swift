@@ -26,8 +26,8 @@ import Testing
     @Test("every command in a message contains the path of the store") func paths() throws {
         let commands = try Self.commands()
         #expect(commands.count > 8)
-        // Only a replica's log contains this one, and no subcommand of the tool prints it.
-        for command in commands where command != "'holdfast diff'" {
+        // Only a replica's log contains the first, and no subcommand of the tool prints it. The help takes no store.
+        for command in commands where command != "'holdfast diff'" && !command.hasPrefix("'holdfast help ") {
             // The code that makes the message inserts the path.
             if command.contains(#"\(path)"#) { continue }
             let named = Advice.insertingPath("/a place/store/", "Run \(command).")

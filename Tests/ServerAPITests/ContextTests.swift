@@ -112,7 +112,7 @@ import Testing
         try await node.must("POST", "/remove?region=ap&position=3&park=true")
         let target = try node.target
         func perform(_ command: FailoverCommand) async throws(HoldfastError) -> FailoverOutcome {
-            if case .retryDead = command { throw HoldfastError(code: .full, message: "The disk is full.") }
+            if case .retryChecked = command { throw HoldfastError(code: .full, message: "The disk is full.") }
             return try await target.perform(command, adding: [])
         }
         let error = await #expect(throws: HoldfastError.self) {
