@@ -9,6 +9,10 @@ private import Logging
 extension SpaceAllocator {
     /// The size of the steps in which the data file is unshared; transactions wait during each.
     private static let unshareStepBytes: Int64 = 4 << 20
+    /// The part of the data file that is unshared even if the rest does not fit.
+    private static let beginningBytes: Int64 = 8 << 20
+    /// The free space that is always left for appends and for other programs.
+    private static let freeBytesMin: Int64 = 8 << 20
 
     /// Whether the data file shares blocks with a copy on XFS.
     var sharesBlocks: Bool { FileSystem.canUnshare(at: files.directory) && (try? file.sharedBytes()) ?? 0 > 0 }
@@ -22,7 +26,7 @@ extension SpaceAllocator {
         }
     }
 
-    /// Unshares the data file before the first transaction, if the disk has room for all of it.
+    /// Unshares the data file before the first transaction, as far as the disk has room.
     func unshareDataFile() {
         if FileSystem.canUnshare(at: files.directory) { Self.unshare(file, logger: logger) }
     }
@@ -40,7 +44,7 @@ extension SpaceAllocator {
     private static func unshare(_ data: File, logger: Logger) {
         // LMDB cannot continue after a failed write to one of its two meta pages, so those never stay shared.
         try? data.unshare(0..<2 * Int64(System.pageSize))
-        guard (try? unshareIfAllFits(data)) != true, let bytes = try? data.sharedBytes(), bytes > 0 else { return }
+        guard (try? unshareWhatFits(data)) != true, let bytes = try? data.sharedBytes(), bytes > 0 else { return }
         logger.warning(
             """
             The data file shares blocks with a copy, and the disk lacks the room to separate them. If it fills up, \
@@ -50,20 +54,21 @@ extension SpaceAllocator {
         )
     }
 
-    /// Unshares the file if that takes at most two thirds of the free space; returns whether nothing is left shared.
+    /// Unshares the file, or only its beginning if the disk lacks room for all; returns whether nothing is left shared.
     ///
-    /// A part would protect nothing, and use up the space that appends and other programs need.
-    private static func unshareIfAllFits(_ data: File) throws(SystemError) -> Bool {
+    /// A draining queue frees the pages at the beginning first, so its acknowledgements overwrite those.
+    private static func unshareWhatFits(_ data: File) throws(SystemError) -> Bool {
         func freeBytes() throws(SystemError) -> Int64 { Int64(clamping: try FileSystem.freeBytes(at: data.path)) }
         let freeAtStart = try freeBytes()
+        let margin = max(freeBytesMin, freeAtStart / 8)
         var remaining = try data.sharedBytes()
-        guard remaining > 0, remaining <= freeAtStart / 3 * 2 else { return remaining == 0 }
+        guard remaining > 0 else { return true }
         for start in stride(from: 0, to: try data.size(), by: Int(unshareStepBytes)) {
             let step = start..<start + unshareStepBytes
             let bytes = try data.sharedBytes(in: step)
             guard bytes > 0 else { continue }
             // Others take space meanwhile, such as the other stores that were copied with this one.
-            guard try freeBytes() - remaining >= freeAtStart / 6 else { return false }
+            guard try freeBytes() - (start < beginningBytes ? bytes : remaining) >= margin else { return false }
             try data.unshare(step)
             remaining -= bytes
         }
