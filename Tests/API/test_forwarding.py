@@ -115,12 +115,31 @@ class ForwardingTest(ProgramTest):
             write = {name: batch.lines[0][name] for name in ("origin", "incarnation", "sequence", "key")}
             self.assertEqual(node.post("/append?region=eu", write | {"value": "v"}).json[0]["accepted"], 0)
             tool("append", node.url, export, "--region", "eu").check_returncode()
-            # One queue forwards to another, and repeats its batch.
-            for _ in range(2):
-                node.post("/append?region=ap", batch.text)
+            # A queue that has not had the write takes it.
             command = f"{PROGRAMS}/holdfast append {node.url} --region ap"
             tool("replay", node.socket_directory, "--region", "eu", "--once", "--exec", command).check_returncode()
             self.assertEqual((node.queue("eu")["entries"], node.queue("ap")["entries"]), (0, 1))
+            self.assertEqual(node.ask("POST", "/append?region=eu", node.get("/batches?region=ap").text).status, 508)
+
+    def test_a_store_refuses_returned_writes_after_a_move_or_a_migration(self) -> None:
+        def hop(source: str, target: str) -> int:
+            command = f"{PROGRAMS}/holdfast append {self.directory / target} --region eu"
+            return tool("replay", self.directory / source, *eu, "--once", "--exec", command).returncode
+
+        eu, write = ("--region", "eu"), '{"key":"k","value":"v"}'
+        for name in "first", "moved", "old", "spare":
+            tool("init", self.directory / name, "--local", "us", "--regions", "us,eu").check_returncode()
+        tool("region", "replay", self.directory / "spare", "eu", "--attempts-max", 1).check_returncode()
+        for name in "first", "old":
+            tool("append", self.directory / name, *eu, stdin=write).check_returncode()
+        tool("move", self.directory / "first", *eu, "--to-store", self.directory / "moved", "--as-new", "--yes")
+        self.assertEqual((hop("moved", "spare"), hop("spare", "moved")), (0, 1))
+        tool("ack", self.directory / "spare", *eu, "--through", 1).check_returncode()
+        tool("region", "resume", self.directory / "spare", "eu").check_returncode()
+        self.assertEqual(hop("old", "spare"), 0)
+        tool("restore", self.directory / "old", "--to", self.directory / "new", "--up-to-date", "--yes")
+        self.assertEqual(hop("spare", "new"), 1)
+        self.assertIn("began in this store", tool("doctor", self.directory / "spare").stdout)
 
     def test_a_request_may_repeat_a_write_in_another_append(self) -> None:
         first, second = map(json.loads, writes([1, 2]).splitlines())

@@ -47,21 +47,12 @@ final class LoopDetector: Sendable {
 
     /// Throws if any of the delivered `writes` that a queue has ignored as duplicates began in this store, or if a move
     /// has taken them or may be about to.
-    func checkIsNoReturn(
-        _ writes: [OutstandingWrite],
-        _ receipt: AppendReceipt,
-        from source: DeliverySource,
-        of backend: any Backend
-    ) async throws {
+    func checkIsNoReturn(_ writes: [OutstandingWrite], _ receipt: AppendReceipt, of backend: any Backend) async throws {
         guard !receipt.duplicates.isEmpty else { return }
         let (region, duplicates) = (receipt.region, receipt.duplicates.map { writes[$0].identity })
         let store = try backend.requireTarget().store
-        let queues = try await store.read { (view) throws(HoldfastError) in
-            Dictionary(uniqueKeysWithValues: try view.regionRows().map { ($0.0, $0.1.number) })
-        }
-        for origin in Set(duplicates.map(\.origin))
-        where source.returnsWrite(of: origin, to: region, in: store.storeID, queues: queues) {
-            throw BadRequest(DeliverySource.returnText(region), 508, DeliveryPath.loopCode)
+        if try await store.read({ $0.hasAssigned(anyOf: Set(duplicates.map(\.origin))) }) {
+            throw BadRequest(DeliveryPath.returnText(region), 508, DeliveryPath.loopCode)
         }
         let isMoved = try await store.read { (view) throws(HoldfastError) in
             guard let row = try view.regionRow(region) else { return false }

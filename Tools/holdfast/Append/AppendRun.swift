@@ -350,19 +350,13 @@ final class AppendRun {
         // A named file is no delivery: it still exists afterwards, and an operator may append it twice.
         let isDelivery = sender != nil || unqueued.count > 0 && (isStream || command.file ?? "-" == "-")
         guard isDelivery, commits.totals.contains(where: { $0.duplicates > 0 }) else { return unqueued.discard() }
-        let state = try command.argument.openReader().state()
-        let queues = Dictionary(uniqueKeysWithValues: state.queues.map { ($0.region, $0.queue) })
-        let source = DeliverySource(path: sender, region: decoder.place?.region)
-        let returned = commits.totals.filter { total in
-            total.duplicateOrigins.contains {
-                source.returnsWrite(of: $0, to: total.region, in: state.superblock.store, queues: queues)
-            }
-        }.map(\.region)
-        guard let region = returned.first else { return unqueued.discard() }
-        var failure = Failure(.other, code: DeliveryPath.loopCode, DeliverySource.returnText(region))
+        let returned = try command.argument.openReader().withSnapshot { [totals = commits.totals] view in
+            totals.first { view.hasAssigned(anyOf: $0.duplicateOrigins) }
+        }
+        guard let region = returned?.region else { return unqueued.discard() }
+        var failure = Failure(.other, code: DeliveryPath.loopCode, DeliveryPath.returnText(region))
         if !isStream || Append.isRunByReplay { unqueued.discard() }
-        let path = unqueued.finish(reportingIn: &failure)
-        failure.next = path.map { commandLine(for: $0, returned, asNew: true, force: false) }
+        unqueued.finish(reportingIn: &failure)
         throw failure
     }
 

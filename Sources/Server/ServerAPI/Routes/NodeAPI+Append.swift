@@ -59,8 +59,7 @@ extension NodeAPI {
             try await append(areEntries ? Requeue() : nil)
         }
         if areEntries || path != nil, case .known(let known) = writes {
-            let source = DeliverySource(path: path, region: decoder.place?.region)
-            for receipt in receipts { try await loops.checkIsNoReturn(known, receipt, from: source, of: backend) }
+            for receipt in receipts { try await loops.checkIsNoReturn(known, receipt, of: backend) }
         }
         var response = Self.response(receipts)
         response.receipt = decoder.place
