@@ -64,7 +64,9 @@ import Testing
         try store.run("append", "--region", "eu", input: ToolStore.lines(1...3))
         try store.run("region replay", "eu", "--attempts-max", "1")
         for options in ["--region mars", "--region ap --no-such-option"] {
-            _ = try await shell("holdfast replay $S --region eu --once --exec 'holdfast append $S \(options)'")
+            _ = try await shell(
+                "holdfast replay $S --region eu --once --exec 'env -u HOLDFAST_VIA holdfast append $S \(options)'"
+            )
             #expect(try queued("eu") == [1, 2, 3] && saved().isEmpty)
             try store.run("region resume", "eu")
         }

@@ -26,6 +26,8 @@ final class CommandInput {
 
     /// The smallest capacity of a pipe, at which it is writable only while it is empty.
     private static let pieceBytesMax = 4096
+    /// The permissions of the pipe, which no ordinary one has.
+    fileprivate static let mode: mode_t = 0o444
     /// `F_SETPIPE_SZ`, which Glibc does not export.
     private static let setPipeSize: CInt = 1031
 
@@ -36,7 +38,7 @@ final class CommandInput {
         count = bytes.count
         lastLineStart = bytes.dropLast().lastIndex(of: UInt8(ascii: "\n")).map { $0 + 1 } ?? 0
         // Behind sudo, another user opens /dev/stdin.
-        _ = fchmod(reader.descriptor, 0o444)
+        _ = fchmod(reader.descriptor, Self.mode)
         guard count > 0 else { return }
         guard fcntl(reader.descriptor, Self.setPipeSize, CInt(Self.pieceBytesMax)) >= 0 else {
             throw SystemError(call: "fcntl", number: errno, path: reader.path)
@@ -87,5 +89,13 @@ final class CommandInput {
         written += max(0, sent)
         // This kills the standby and closes the pipe, so that the command sees the end of its input.
         if written == count { writer = nil }
+    }
+}
+
+extension ShellCommand {
+    /// Whether the standard input of this process is the pipe with the input of such a command.
+    package static var suppliesStandardInput: Bool {
+        var status = stat()
+        return unsafe fstat(STDIN_FILENO, &status) == 0 && status.st_mode == S_IFIFO | CommandInput.mode
     }
 }

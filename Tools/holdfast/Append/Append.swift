@@ -2,6 +2,7 @@ import ArgumentParser
 import HTTPTransport
 import HoldfastCore
 import HoldfastPlatform
+import HoldfastProcess
 import HoldfastTextFormats
 
 struct Append: AsyncParsableCommand {
@@ -112,7 +113,11 @@ struct Append: AsyncParsableCommand {
     }
 
     /// Whether `holdfast replay --exec` supplies the input, which it keeps after a failure, so that it needs no saving.
-    static var isRunByReplay: Bool { System.variable(DeliveryPath.variable) != nil }
+    ///
+    /// Under sudo, only the pipe shows that, because the variable is dropped.
+    static var isRunByReplay: Bool {
+        System.variable(DeliveryPath.variable) != nil || ShellCommand.suppliesStandardInput
+    }
 
     /// Saves piped input after the command line failed to parse, and returns the error with the file's path added.
     static func savingInput(after error: any Error, _ arguments: [String]) -> any Error {
