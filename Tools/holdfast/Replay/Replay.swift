@@ -39,8 +39,9 @@ struct Replay: AsyncParsableCommand {
 
             An exit code above 128, with which a shell reports a signal, counts as a signal. --unreachable-exit adds \
             further codes that mean 'unreachable'. The input is a pipe, which the command must read to its end: if it \
-            exits with 0 before that, the send has failed, and is retried. The command always receives the whole \
-            batch, even if 'holdfast' exits first. It inherits the standard output of 'holdfast', and its environment \
+            exits with 0 before that, the send has failed, and is retried. Input that the command has buffered \
+            counts as read. The command always receives the whole batch, \
+            even if 'holdfast' exits first. It inherits the standard output of 'holdfast', and its environment \
             contains HOLDFAST_REGION, HOLDFAST_FIRST and HOLDFAST_THROUGH (the first and last position of the batch), \
             HOLDFAST_ATTEMPT, HOLDFAST_EPOCH and HOLDFAST_VIA (the sending queue).
 
