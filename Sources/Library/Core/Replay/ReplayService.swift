@@ -72,8 +72,8 @@ public struct RegionUnavailable: Error, Sendable, Hashable, CustomStringConverti
     }
 }
 
-/// The error that a ``ReplaySink`` throws when a retry cannot help, for example because the region's address has
-/// changed.
+/// The error that a ``ReplaySink`` throws when a retry cannot help, for example because the region's database
+/// has been deleted.
 ///
 /// The replay to the region is paused, with this error as the reason, until an operator resumes it. All entries stay
 /// queued.

@@ -44,7 +44,7 @@ extension RegionUnavailable: SummarizedError {
         let advice =
             batch.receipts == .required || batch.deliveries.receipts != nil
             ? "If the receiver gives no receipts now, run 'holdfast region replay STORE --region \(batch.region) "
-                + "--receipts auto', or 'off' while replicas are being upgraded"
+                + "--receipts auto'. While replicas are being upgraded, set 'off' first, and 'auto' after the next delivery"
             : "The receiver must take the receipt from the batch's last line"
         self.init(
             own: "\(response) without the receipt '\(DeliveryHeader.applied): \(batch.receipt)', so the batch stays "
