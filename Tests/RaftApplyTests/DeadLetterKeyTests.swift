@@ -23,6 +23,19 @@ import Testing
         await queue.close()
     }
 
+    @Test("a retried write overtakes only the letters that were ahead of it", arguments: Kind.allCases)
+    func retriedInParts(kind: Kind) async throws {
+        let queue = try await KeyedQueue(kind, .halt)
+        try await queue.append(["a", "a", "a"])
+        try await queue.park([1, 2, 3])
+        for position in [1, 3] as [UInt64] {
+            #expect(try await queue.retry(.positions([position])) == 1)
+            try await queue.deliver()
+        }
+        #expect(await code { try await queue.retry() } == .illegalTransition)
+        await queue.close()
+    }
+
     @Test("a write counts as having overtaken a letter as soon as it is sent", arguments: Kind.allCases)
     func lostResponse(kind: Kind) async throws {
         let queue = try await KeyedQueue(kind, .halt)

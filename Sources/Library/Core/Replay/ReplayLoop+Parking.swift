@@ -54,7 +54,7 @@ extension ReplayLoop {
     /// The acknowledgement would be too late: the region can apply a batch whose response is lost.
     private func recordOvertaking(by head: ReplayStore.Head, isPipelined: Bool) async throws(HoldfastError) -> Bool {
         await refreshParkedKeysIfPossible()
-        guard let parked, let last = parked.followers(in: head.entries).max(),
+        guard let parked, let last = parked.lastOvertaking(in: head.entries),
             deliveries.overtakenThrough ?? 0 < min(last, parked.lastPosition + 1)
         else { return true }
         guard !isPipelined else { return false }
