@@ -51,6 +51,12 @@ class OrderTest(EditTest):
         self.assertEqual((values(source), values(target)), ("", "0 1 3 5 2 4"))
         must("check", source, "--level", "deep")
 
+    def test_a_move_leaves_the_writes_behind_a_dead_letter_of_their_key(self) -> None:
+        store = self.store("store", puts("k=first", "k=old", "k=new", "x=1"))
+        must("park", store, *EU, "--position", 2, "--yes")
+        self.assertEqual(unfinished("move", store, *EU, "--to-region", "ap", "--yes")[1], "partOfKey")
+        self.assertEqual((values(store), values(store, "ap")), ("new", "first 1"))
+
     def test_a_retried_write_keeps_its_age_through_a_restore(self) -> None:
         store = self.store("store", puts("k=old", origin="us"))
         append(store, puts("k=middle", origin="eu"))

@@ -25,8 +25,8 @@ struct Move: AsyncParsableCommand, Interruptible {
               --force           if every write counts, or the receiver compares times
 
             Some writes can stay in the source, and the exit code is then 1: with --drop-replaced those whose order is \
-            unknown, and under 'parkKey' those whose key has a dead letter. To move dead letters too, retry them and \
-            move again.
+            unknown, and those behind a dead letter of their key, which --force moves except under 'parkKey'. To move \
+            dead letters too, retry them and move again.
 
             The source's region lacks the moved writes, so it is marked as needing a resync. If it had that mark for \
             another reason, the target is marked too.

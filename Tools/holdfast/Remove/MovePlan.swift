@@ -194,13 +194,16 @@ struct MovePlan {
         order.noteTarget(write, age)
     }
 
-    /// The position of the source's first dead letter of each key, if either queue lets no write overtake a dead letter.
+    /// The position of the source's first dead letter of each key, behind which the key's writes stay.
+    ///
+    /// If they were moved, a retry and a second move would put the older write last. Only `--force` allows that, unless
+    /// either queue holds back keys.
     private func parkedKeys() throws -> [[UInt8]: UInt64] {
         let policies = try [(here, source), (there, target)].map { reader, queue in
             try reader.withSnapshot { (view) throws(HoldfastError) in try view.replaySettings(queue.region).exhaustion }
         }
         var keys: [[UInt8]: UInt64] = [:]
-        guard policies.contains(where: \.holdsBackKeys) else { return keys }
+        guard policy != .force || policies.contains(where: \.holdsBackKeys) else { return keys }
         try here.eachDeadLetter(source.region) { letter in
             let key = letter.write.key
             if !letter.isLateWrite, !key.isEmpty, keys[key] == nil { keys[key] = letter.position }
