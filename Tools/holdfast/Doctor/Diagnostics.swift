@@ -189,7 +189,7 @@ struct Diagnostics {
                 .warn,
                 check: ProblemKind.deadLetterSpace.rawValue,
                 message: text,
-                action: "Retry or drop them with 'holdfast dlq'."
+                action: "Use 'holdfast dlq' for that."
             )
         }
         guard let use = health.totalPressure, use >= ProblemKind.limitUseMax else { return }

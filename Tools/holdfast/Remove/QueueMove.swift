@@ -194,12 +194,14 @@ final class QueueMove {
         var failure = HoldfastTool.failure(for: error)
         let replaced = dropped.count > 0 ? ", \(dropped.count) dropped as replaced" : ""
         let advice =
-            (error as? HoldfastError)?.code == .identityConflict
-            ? "The target has other writes with the same identities, so add --as-new."
-            : "It is safe to run the same command again."
+            switch (error as? HoldfastError)?.code {
+            case .identityConflict?: " The target has other writes with the same identities, so add --as-new."
+            case .orderUnknown?: ""
+            default: " It is safe to run the same command again."
+            }
         failure.append(
             "\(counted(moved.count, "entry was", "entries were")) moved\(replaced), and the others are still in the "
-                + "source. \(advice)",
+                + "source.\(advice)",
             [("moved", moved.count.json)] + warningFields.members
         )
         if moved.count > 0, let orderWarning { failure.append(orderWarning) }

@@ -342,11 +342,13 @@ extension Health {
     fileprivate func healthFields(_ consumers: ConsumerRegistry) -> JSONFields {
         let rows = regions.map { region -> JSONFields in
             let replay = consumers.status(of: region.region)
+            // A wait for room is among the concerns, and is no failure of a send.
+            let storeError = region.waitsToPark ? nil : replay?.storeError
             return [
                 "region": region.region, "role": region.role.rawValue, "state": region.state.rawValue,
                 "entries": region.entries, "oldestMs": region.oldestMilliseconds, "dead": region.deadLetters,
                 "paused": region.isPaused, "needsResync": region.needsResync, "concerns": region.concerns,
-                "failures": replay?.failures, "lastError": replay?.lastError ?? replay?.storeError?.message,
+                "failures": replay?.failures, "lastError": replay?.lastError ?? storeError?.message,
                 "lastDeliveredAtMs": replay?.lastDeliveredAt, "blockedMs": region.blockedMilliseconds,
             ]
         }

@@ -67,6 +67,9 @@ package struct GuardedRetry: Sendable {
         let findings = policy == .force ? OrderFindings() : try await store.supersededDeadLetters(of: region, selection)
         // This follows the scan of the queue, so that it covers the writes that the replay has parked meanwhile.
         let others = parksKeys ? try await otherLetters(withKeysOf: letters, store) : []
+        if let late = others.first(where: { selection.matches($0.position, $0.write) }) {
+            throw .concurrentWrite(at: late.position, of: region)
+        }
         guard others.isEmpty else { return .refused(.partOfKey(others)) }
         guard findings.isEmpty || policy == .dropReplaced else {
             guard parksKeys, let key = findings.queuedKey else { return .refused(.order(findings)) }

@@ -24,7 +24,7 @@ extension StoreView {
             let consequence =
                 try replaySettings(region).exhaustion.holdsBackKeys
                 ? "The replay waits at the next write that it would park. Retry or drop dead letters, or raise the limit."
-                : "No limit covers dead letters, so they can fill the disk."
+                : "No limit covers dead letters, so they can fill the disk. Retry or drop them."
             findings[region] = "The dead letters of '\(region)' \(use.text) of \(limit). \(consequence)"
         }
         return findings

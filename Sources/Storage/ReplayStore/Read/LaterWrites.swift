@@ -50,8 +50,9 @@ extension RowReader where Self: ~Copyable {
             code: .orderUnknown,
             text: "The order is unknown: other writes arrived for '\(region)' while the command ran, from position "
                 + "\(positions.lowerBound) on, and left the queue before their keys were compared. "
-                + "\(ErrorText.nothingQueued). Pause the replay with 'holdfast region pause STORE --region \(region)' "
-                + "before you try the remaining writes again.",
+                + "\(ErrorText.nothingQueued). Compare the remaining writes with the region's data, and force them "
+                + "if the order is right. To avoid this, run 'holdfast region pause STORE --region \(region)' before such a "
+                + "command.",
             region: region
         )
     }
@@ -105,7 +106,7 @@ extension HoldfastError {
             code: .orderUnknown,
             text: "Another write arrived for '\(region)' while the command ran, at position \(position), and an older "
                 + "write of the same key would overwrite it. \(ErrorText.nothingQueued). Try the remaining writes again, "
-                + "so that they are compared with that one.",
+                + "so that they are compared with that one. If the key keeps getting writes, stop its writer first.",
             region: region
         )
     }
