@@ -40,14 +40,14 @@ struct Replay: AsyncParsableCommand {
             An exit code above 128, with which a shell reports a signal, counts as a signal. --unreachable-exit adds \
             further codes that mean 'unreachable'. The input is a pipe, which the command must read to its end: if it \
             exits with 0 before that, the send has failed, and is retried. Input that the command has buffered \
-            counts as read. The command always receives the whole batch, \
-            even if 'holdfast' exits first. It inherits the standard output of 'holdfast', and its environment \
-            contains HOLDFAST_REGION, HOLDFAST_FIRST and HOLDFAST_THROUGH (the first and last position of the batch), \
-            HOLDFAST_ATTEMPT, HOLDFAST_EPOCH and HOLDFAST_VIA (the sending queue).
+            counts as read. The command always receives the whole batch, even if 'holdfast' exits first. It inherits \
+            the standard output of 'holdfast', and its environment contains HOLDFAST_REGION, HOLDFAST_FIRST and \
+            HOLDFAST_THROUGH (the first and last position of the batch), HOLDFAST_ATTEMPT, HOLDFAST_EPOCH and \
+            HOLDFAST_VIA (the sending queue).
 
             'holdfast append' recognises a delivery by HOLDFAST_VIA, so pass that variable on through ssh or sudo. A \
             queue that has had the writes before ignores them as duplicates, so return them there with 'append \
-            --as-new'. Without that flag, the sending queue and the store that has numbered the writes refuse them.
+            --as-new --force'. Otherwise, the sending queue and the store that has numbered the writes refuse them.
 
             A send that exceeds 'region replay --timeout' is cancelled and retried; an --exec command is killed \
             together with its children. A batch is also sent again if its response was lost, so the receiver must \
