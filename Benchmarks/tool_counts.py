@@ -18,6 +18,7 @@ COMMANDS = (
     "records store --values utf8",
     "records store --values utf8 --format csv",
     "records store --values utf8 --format table",
+    "recover store --to recovered",
     "park store --region eu --key-prefix user: --yes",
     "dlq export store",
 )
