@@ -54,11 +54,13 @@ extension ReplayQueues {
             return try await commit(.park(region, parking), adding: puts, by: .replay).processed.count
         } catch {
             guard error.code == .full else { throw error }
-            throw .noRoomToPark(
+            var waiting = HoldfastError.noRoomToPark(
                 in: region,
-                "The disk has no room to park position \(parking.positions.lowerBound) of '\(region)', so the replay "
-                    + "waits there. The queue is unchanged. Free disk space, or export and drop dead letters."
+                "There is no room to park position \(parking.positions.lowerBound) of '\(region)', so the replay waits "
+                    + "there. Make room, or export and drop dead letters. The cause: \(error.message)"
             )
+            waiting.field = error.field
+            throw waiting
         }
     }
 }
