@@ -247,7 +247,7 @@ extension RegionFailoverController {
             try command.execute(in: &transaction, now: clock.now)
         }
         let outcome =
-            command.parksEntries
+            !puts.isEmpty && command.parksEntries
             ? try await store.transact(parking: puts, execute)
             : try await store.transact(adding: puts, isShort: isShort, execute)
         if primaryChanges.record(outcome, by: requester) { leases.promotions.wakeAll() }
