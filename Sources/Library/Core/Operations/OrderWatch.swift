@@ -20,6 +20,8 @@ package struct OrderWatch: Sendable {
 
     private static let positionsPerRead: UInt64 = 4096
 
+    /// Begins to watch a queue.
+    ///
     /// `row`: The queue's row from before the command has read the queue.
     /// `isRetry`: Whether the old writes are dead letters of this queue.
     package init(_ region: RegionID, _ row: RegionRow, isRetry: Bool = false) {

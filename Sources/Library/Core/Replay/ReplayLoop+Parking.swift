@@ -21,6 +21,8 @@ extension ReplayLoop {
     func respectDeadLetters(in head: inout ReplayStore.Head, isPipelined: Bool = false) async throws(HoldfastError)
         -> Bool
     {
+        // Every region applies every entry of a write-ahead log.
+        guard snapshot.log == nil else { return true }
         guard snapshot.row.counters.dead > 0 else {
             parked = nil
             // An entry that was parked since the snapshot has left a gap.
