@@ -274,9 +274,7 @@ final class ReplayReceiver: Sendable {
         let (lines, all) = (input.prefix(read).count { $0 == newline }, input.count { $0 == newline })
         throw RegionUnavailable(
             own: "the command ended with exit 0, but it had read only \(lines) of \(all) entries "
-                + "(\(read) of \(input.count) bytes): it has to read its standard input to the end",
-            // A smaller batch could fit into the command's first read, and would then count as delivered.
-            isUnreachable: true
+                + "(\(read) of \(input.count) bytes): it has to read its standard input to the end"
         )
     }
 
