@@ -243,13 +243,16 @@ extension RegionFailoverController {
         // A change of threads would take longer than the acknowledgement of an ordinary batch.
         let isShort =
             if case .acknowledge(_, _, let batch?, _) = command { (1...1024).contains(batch.entries) } else { false }
-        @Sendable func execute(_ transaction: inout StoreTransaction) throws(HoldfastError) -> FailoverOutcome {
-            try command.execute(in: &transaction, now: clock.now)
-        }
         let outcome =
-            !puts.isEmpty && command.parksEntries
-            ? try await store.transact(parking: puts, execute)
-            : try await store.transact(adding: puts, isShort: isShort, execute)
+            if !puts.isEmpty, command.parksEntries {
+                try await store.transact(parking: puts) { (transaction) throws(HoldfastError) in
+                    try command.execute(in: &transaction, now: clock.now)
+                }
+            } else {
+                try await store.transact(adding: puts, isShort: isShort) { (transaction) throws(HoldfastError) in
+                    try command.execute(in: &transaction, now: clock.now)
+                }
+            }
         if primaryChanges.record(outcome, by: requester) { leases.promotions.wakeAll() }
         return outcome
     }
