@@ -1,6 +1,7 @@
 """Starts the programs in the directory HOLDFAST_PROGRAMS on the loopback interface, and talks to them."""
 
 import contextlib
+import functools
 import http.client
 import http.server
 import itertools
@@ -10,6 +11,7 @@ import pathlib
 import shutil
 import signal
 import socket
+import ssl
 import struct
 import subprocess
 import tempfile
@@ -22,6 +24,8 @@ from typing import Any, NamedTuple, NoReturn, TypeVar
 PROGRAMS = pathlib.Path(os.environ["HOLDFAST_PROGRAMS"]).resolve()
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 DEPLOYMENT = {"local": "us", "regions": ["us", "eu", "ap"], "suspectAfterMs": 3_600_000}
+# The options of a replica whose log keeps few entries.
+SHORT_LOG = ("--retain-entries", 8, "--retain-bytes", 4000)
 # Added to the seeds of the random tests, so that CI runs other cases for each commit.
 SEED = int(os.environ.get("HOLDFAST_SEED", "0"))
 # Whether to run all cases instead of the sample that the seed selects.
@@ -169,10 +173,20 @@ class Response(NamedTuple):
         return [json.loads(line) for line in self.text.splitlines()]
 
 
-def ask(url: str, method: str, path: str, body: object = "", token: str = "", timeout: float = 60) -> Response:
+def ask(
+    url: str,
+    method: str,
+    path: str,
+    body: object = "",
+    token: str = "",
+    timeout: float = 60,
+    tls: ssl.SSLContext | None = None,
+    headers: dict[str, str] | None = None,
+) -> Response:
     """Sends one request on a new connection to the server at `url`."""
-    headers = {"Authorization": f"Bearer {token}"} if token else {}
-    with contextlib.closing(http.client.HTTPConnection(url.removeprefix("http://"), timeout=timeout)) as connection:
+    headers = (headers or {}) | ({"Authorization": f"Bearer {token}"} if token else {})
+    connect = functools.partial(http.client.HTTPSConnection, context=tls) if tls else http.client.HTTPConnection
+    with contextlib.closing(connect(url.split("//")[-1], timeout=timeout)) as connection:
         connection.request(method, path, (body if isinstance(body, str) else json.dumps(body)).encode(), headers)
         response = connection.getresponse()
         return Response(response.status, response.getheader("Content-Type", ""), response.read().decode())
@@ -188,9 +202,10 @@ class Node:
         wrapper: Iterable[object] = (),
         host: str = "127.0.0.1",
         port: int | None = None,
+        tls: ssl.SSLContext | None = None,
     ) -> None:
         self.directory, self.port, self.token = directory, port or free_port(), ""
-        self._host, self.url = host, f"http://{host}:{self.port}"
+        self.url, self.tls = f"{'https' if tls else 'http'}://{host}:{self.port}", tls
         self.socket_directory = directory / "replica" if "--etcd" in options else directory
         self._command = [
             *map(str, wrapper),
@@ -223,7 +238,7 @@ class Node:
         return self.process.wait(60)
 
     def ask(self, method: str, path: str, body: object = "") -> Response:
-        return ask(f"http://{self._host}:{self.port}", method, path, body, self.token)
+        return ask(self.url, method, path, body, self.token, tls=self.tls)
 
     def get(self, path: str) -> Response:
         return self._must("GET", path, "")
@@ -260,6 +275,12 @@ class Node:
         assert answer.startswith("ok"), answer
 
 
+def digests(nodes: list[Node]) -> set[str]:
+    """The different digests that the replicas have at one index."""
+    index = nodes[0].post("/check-digest").json["index"]
+    return {node.get(f"/digest?index={index}").json["digest"] for node in nodes}
+
+
 class Sickness:
     """Controls the clock and the disk of a node that runs behind `wrapper`; see sick_machine.c."""
 
@@ -281,11 +302,15 @@ class Sickness:
 class Receiver(http.server.ThreadingHTTPServer):
     """A region that records the keys and the token of each batch, and responds with `status`."""
 
-    def __init__(self, host: str = "127.0.0.1") -> None:
+    def __init__(self, host: str = "127.0.0.1", tls: ssl.SSLContext | None = None) -> None:
         self.status = 200
+        # A batch with one of these keys gets the status 422, and the key's text as the body.
+        self.refusals: dict[str, str] = {}
         self.received: list[tuple[str, str | None]] = []
         super().__init__((host, 0), _ReceiverHandler)
-        self.url = f"http://{host}:{self.server_port}/writes"
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_side=True)
+        self.url = f"{'https' if tls else 'http'}://{host}:{self.server_port}/writes"
         threading.Thread(target=self.serve_forever, args=[0.01], daemon=True).start()
 
 
@@ -294,11 +319,17 @@ class _ReceiverHandler(http.server.BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         lines, status = self.rfile.read(int(self.headers["Content-Length"])).splitlines(), self.server.status
+        body = b""
         if status == 200:
-            self.server.received += [(json.loads(line)["key"], self.headers["Authorization"]) for line in lines]
+            keys = [json.loads(line)["key"] for line in lines]
+            if body := "".join(self.server.refusals.get(key, "") for key in keys).encode():
+                status = 422
+            else:
+                self.server.received += [(key, self.headers["Authorization"]) for key in keys]
         self.send_response_only(status)
-        self.send_header("Content-Length", "0")
+        self.send_header("Content-Length", str(len(body)))
         self.end_headers()
+        self.wfile.write(body)
 
 
 class ProgramTest(unittest.TestCase):
@@ -315,16 +346,15 @@ class ProgramTest(unittest.TestCase):
             self.fail(f"CI must run every test. {reason}")
         super().skipTest(reason)
 
-    def local(self, *options: object, name: str = "local", wrapper: Iterable[object] = ()) -> Node:
-        node = Node(self.directory / name, *options, wrapper=wrapper)
+    def local(self, *options: object, name: str = "local", **more: Any) -> Node:
+        """Starts a node; `more` has the keyword arguments of Node."""
+        node = Node(self.directory / name, *options, **more)
         self.addCleanup(node.stop)
         return node
 
-    def replica(
-        self, *options: object, name: str = "r1", maintenance: int = 300, wrapper: Iterable[object] = ()
-    ) -> Node:
-        options = ("--name", name, "--etcd", self.etcd, "--maintenance", maintenance, *options)
-        node = self.local(*options, name=name, wrapper=wrapper)
+    def replica(self, *options: object, name: str = "r1", maintenance: int = 300, etcd: str = "", **more: Any) -> Node:
+        options = ("--name", name, "--etcd", etcd or self.etcd, "--maintenance", maintenance, *options)
+        node = self.local(*options, name=name, **more)
         until(lambda: name in (response := node.ask("GET", "/metrics")).text or response.status == 401)
         return node
 
@@ -366,14 +396,30 @@ class ProgramTest(unittest.TestCase):
         command = ["etcdctl", "--endpoints", self.etcd, "--command-timeout=60s", "--dial-timeout=60s", *map(str, words)]
         return subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
+    def trim_log(self, node: Node) -> int:
+        """Appends to eu until etcd has compacted the start of the log, and returns the number of those writes."""
+        first_revision, count = ["etcdctl", "--endpoints", self.etcd, "get", "holdfast/head", "--rev=2"], 0
+        while b"compacted" not in subprocess.run(first_revision, capture_output=True, check=False).stderr:
+            assert count < 5000, "The log was not trimmed."
+            for _ in range(10):
+                count += node.post("/append?region=eu", {"key": "k", "value": "v"}).json[0]["accepted"]
+            node.post("/snapshot")
+        return count
+
     def lose_etcd(self) -> None:
         self._etcd_process.kill()
         self._etcd_process.wait()
         shutil.rmtree(self.directory / "etcd")
         self._etcd = ""
 
-    def receiver(self) -> Receiver:
-        receiver = Receiver()
+    def background(self, *command: object) -> None:
+        """Starts a server that ends with the test."""
+        process = subprocess.Popen([*map(str, command)], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        self.addCleanup(process.wait)
+        self.addCleanup(process.kill)
+
+    def receiver(self, tls: ssl.SSLContext | None = None) -> Receiver:
+        receiver = Receiver(tls=tls)
         self.addCleanup(receiver.server_close)
         self.addCleanup(receiver.shutdown)
         return receiver

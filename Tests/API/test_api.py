@@ -50,6 +50,7 @@ class LocalTest(ProgramTest):
         node = self.configured()
         node.post("/append?region=eu", writes(range(1, 1001), value="v" * 3000))
         node.post("/acknowledge?region=eu&through=10")
+        self.assertEqual(node.metrics()['holdfast_acknowledged_writes_total{region="eu"}'], 10)
         positions = [0]
         while page := node.get(f"/batches?region=eu&max=999&from={positions[-1] + 1}").lines:
             self.assertLess(len(page), 400)
@@ -83,6 +84,34 @@ class LocalTest(ProgramTest):
         metrics = node.get("/metrics").text
         self.assertIn('holdfast_dropped_writes_total{region="eu"} 3\n', metrics)
         self.assertIn('holdfast_lost_writes_total{region="eu",reason="damaged"} 0\n', metrics)
+
+    def test_a_request_changes_only_the_settings_that_it_names(self) -> None:
+        node, named = self.node(), DEPLOYMENT | {"automaticFailover": True, "detectorPauseAfterMs": 9000}
+        node.post("/configure", named | {"regions": ["us", "eu"], "entriesMax": 5})
+        node.post("/configure", {"regions": ["us", "eu", "ap"], "bytesMax": 1_000_000})
+        settings = node.get("/configuration").json
+        self.assertEqual(settings, named | {"tiers": [], "historyCapacity": 256})
+        self.assert_refused(node, "POST", "/append?region=eu", 507, "full", writes(range(1, 7)))
+        # A response is a valid request, which changes nothing.
+        self.assertEqual(node.post("/configure", settings).json["events"], [])
+        self.assertEqual(node.metrics()["holdfast_automatic_failover"], 1)
+
+        path, kept = "/replay?region=eu", {"timeoutMs": 2000, "attemptsMax": 3}
+        expected = node.get(path).json | kept | {"exhausted": "park"}
+        self.assertEqual(expected["batchBytes"], 1 << 20)
+        node.post(path, kept | {"rate": 500})
+        self.assertEqual(node.post(path, {"rate": None, "exhausted": "park"}).json, expected)
+        for body in (
+            "",
+            [],
+            {"attemptsMax": 0},
+            '{"batchEntries":1e9}',
+            {"timeoutMs": "soon"},
+            {"backoffBaseMs": 60_000},
+        ):
+            self.assertEqual(node.ask("POST", path, body).status, 400, body)
+        self.assert_refused(node, "POST", "/replay?region=mars", 404, "unknownRegion", {})
+        self.assertEqual([node.get(path).json, node.post(path, expected).json], [expected] * 2)
 
     def test_a_timed_pause_ends(self) -> None:
         receiver = self.receiver()
@@ -208,3 +237,19 @@ class ReplicaTest(LocalTest):
         self.assertEqual(second.get("/history").lines[-1]["reason"], "drill")
         check = first.post("/check-digest").json
         self.assertEqual(second.get(f"/digest?index={check['index']}").json["digest"], check["digest"])
+
+    def test_an_invalid_request_changes_nothing(self) -> None:
+        node, unnumbered = self.configured(), '{"key":"k","value":"v"}'
+        for status, method, path, body in [
+            (400, "POST", "/append", writes([1])),
+            (404, "POST", "/append?region=mars", writes([1])),
+            (400, "POST", "/append?region=eu", {}),
+            (400, "POST", "/append?region=eu", {"origin": "us", "incarnation": 1, "sequence": 1, "key": "k"}),
+            (400, "POST", "/append?region=eu", unnumbered + writes([1])),
+            (400, "POST", "/acknowledge?region=eu&through=9", ""),
+            (400, "POST", "/configure", "{]"),
+            (400, "GET", "/snapshots/..", ""),
+            (404, "GET", "/snapshots/%2e%2e%2freplica%2fCURRENT", ""),
+        ]:
+            self.assertEqual(node.ask(method, path, body).status, status, (path, body))
+        self.assertEqual(node.queue("eu")["next"], 1)

@@ -7,7 +7,7 @@ import ssl
 import subprocess
 from typing import Any
 
-from harness import PROGRAMS, ROOT, ProgramTest, Sickness, free_port, until
+from harness import PROGRAMS, ROOT, ProgramTest, Sickness, free_port, node_command, until
 
 LEAF = "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:localhost"
 
@@ -89,6 +89,18 @@ class CertificateTest(ProgramTest):
     def test_the_script_creates_nothing_for_an_invalid_host(self) -> None:
         for host, status in ("a,b", 64), ("192.0.2.1:7001", 64), ("192.0.2.256", 1):
             self.assertEqual((self.create_credentials(host), self.files()), (status, {}))
+
+    def test_a_replica_does_not_start_with_a_certificate_that_its_own_client_rejects(self) -> None:
+        self.enterContext(contextlib.chdir(self.directory))
+        for name in "ca", "other":
+            self.issue(name, 2)
+        self.issue("node", 2, LEAF)
+        self.shell("openssl req -x509 -newkey ed25519 -nodes -subj /CN=r1 -out ed.pem -keyout ed.key")
+        replica = ["r1", "--name=r1", f"--etcd=127.0.0.1:{free_port()}", f"--listen=127.0.0.1:{free_port()}"]
+        for authority, name, cause in ("ed", "ed", "Ed25519"), ("other", "node", "does not accept"):
+            files = f"--http-authority={authority}.pem --http-certificate={name}.pem --http-key={name}.key"
+            outcome = node_command(*replica, *files.split())
+            self.assertEqual((outcome.returncode, cause in outcome.stderr), (64, True), outcome.stderr)
 
     def test_every_authority_is_reported_before_it_expires(self) -> None:
         for name, days in ("ca", 2), ("region", 3), ("other", 300):

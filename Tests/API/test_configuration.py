@@ -1,5 +1,6 @@
-"""The configuration file: its mistakes, its secrets, and the deployment that it declares."""
+"""The options and the configuration file: their mistakes, their secrets, and the deployment that they declare."""
 
+import contextlib
 import os
 import pathlib
 import random
@@ -212,6 +213,49 @@ class ConfigurationTest(FileTest):
             )
         node = self.replica("--user", "root", "--deployment", "us,eu", wrapper=["env", "ETCD_PASSWORD=a b \r\n"])
         until(lambda: probe(node.port, "/ready") == 200)
+
+
+class OptionTest(ProgramTest):
+    def setUp(self) -> None:
+        super().setUp()
+        self.enterContext(contextlib.chdir(self.directory))
+        self.closed = f"127.0.0.1:{free_port()}"
+
+    def test_an_invalid_name_is_refused_before_anything_is_created(self) -> None:
+        outcome = node_command("r1", "--name", "r 1", "--etcd", self.closed)
+        self.assertEqual((outcome.returncode, "--name" in outcome.stderr, os.listdir()), (64, True, []))
+
+    def test_repeated_or_incomplete_options_and_addresses_with_a_comment_are_refused(self) -> None:
+        replica = ["r1", "--name=r1", f"--listen=127.0.0.1:{free_port()}"]
+        etcd, region = f"--etcd={self.closed}", f"--region=eu=http://{self.closed}/"
+        for options in [
+            [etcd, f"--etcd=127.0.0.1:{free_port()}"],
+            [etcd, f"{region}a", f"{region}b"],
+            [etcd, f"{region} # old"],
+            [f"{etcd} # old"],
+            [etcd, f"--advertise=http://{self.closed} # old"],
+            [etcd, "--region-headers=eu=headers"],
+        ]:
+            self.assertEqual(node_command(*replica, *options).returncode, 64, options)
+        # If the key were ignored, the connection to etcd would be unencrypted.
+        outcome = node_command(*replica, etcd, "--key=key.pem")
+        self.assertEqual((outcome.returncode, "both or neither" in outcome.stderr), (64, True), outcome.stderr)
+
+    def test_a_directory_may_have_the_name_of_a_subcommand(self) -> None:
+        for directory in "status", "run", "help", "./r1":
+            outcome = node_command(directory, "--name", "r1", "--etcd", self.closed, "--listen", "nowhere")
+            self.assertEqual(outcome.returncode, 64)
+            self.assertRegex(outcome.stderr, "'nowhere'.*HOST:PORT")
+        outcome = node_command("status", "--node", self.closed)
+        self.assertEqual((outcome.returncode, f"http://{self.closed}" in outcome.stderr), (75, True))
+
+    def test_a_replica_warns_if_other_machines_can_reach_it_without_tls_or_tokens(self) -> None:
+        self.require_namespaces()
+        # The invalid region ends the program before it listens, and the namespace has no network.
+        replica = ["r1", "--name=r1", f"--etcd={self.closed}", "--allow-anonymous", "--region=eu"]
+        for host, is_exposed in ("192.0.2.1", True), ("127.0.0.1", False):
+            outcome = node_command(*replica, f"--listen={host}:7001", wrapper=["unshare", "-rn"])
+            self.assertEqual((outcome.returncode, "everyone who reaches it" in outcome.stderr), (64, is_exposed))
 
 
 class DeclaredDeploymentTest(FileTest):

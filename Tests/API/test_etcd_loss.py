@@ -66,6 +66,19 @@ class LossTest(ProgramTest):
             self.assertEqual(self.reporters(), ["ahead"])
             self.etcdctl("del", "holdfast/member/ahead")
 
+    def test_a_loss_stops_an_empty_replica_too_and_is_found_at_the_start_after_the_log_has_grown(self) -> None:
+        self.replace_etcd("etcd-cluster")
+        self.assertIn("logWentBack", self.refusal(self.ahead))
+        shutil.rmtree(self.behind.directory)
+        self.assertIn("'ahead'", self.refusal(self.behind))
+        self.etcdctl("del", "holdfast/member/ahead")
+        self.behind.start()
+        self.assertEqual(self.behind.queue("eu")["entries"], 1)
+        for number in range(101, 141):
+            self.behind.post("/append?region=eu", writes([number]))
+        self.assertRegex(self.refusal(self.ahead), "logConflict|has none there")
+        self.assertEqual(self.behind.process.wait(60), 1)
+
     def test_an_idle_replica_finds_a_loss_although_the_log_has_grown_past_it(self) -> None:
         # With another leader, the replica proposes nothing, so it reads no new entry before the loss.
         self.etcdctl("put", "holdfast/leader", "other")
