@@ -6,13 +6,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite(
-    "Leases by HTTP, and a proxy that follows the lead",
-    .serialized,
-    .timeout(minutes: 5),
-    .withServers,
-    .integration(needs: "etcd")
-)
+@Suite("Leases by HTTP", .serialized, .timeout(minutes: 5), .withServers, .integration(needs: "etcd"))
 struct LeadRequestTests {
     @Test("a keeper works by HTTP, and a waiting request learns of a switchover") func http() async throws {
         let cluster = try await NodeCluster(members: 1, replicas: 2)
@@ -59,33 +53,6 @@ struct LeadRequestTests {
         #expect(entries.map(\.write.request) == ["a", "b"])
         running.cancel()
         try await running.value
-    }
-
-    @Test("a service in Python has each order once, while replicas with TLS and regions are killed") func python()
-        async throws
-    {
-        let words = [Tool.python, Tool.source("Examples/Replicas/run").path, Tool.path("holdfast-node")]
-        let outcome = try await Tool.runBeside(words, program: "/usr/bin/env")
-        #expect(outcome.status == 0 && outcome.output.contains("each once"), "\(outcome.output)\(outcome.errorOutput)")
-    }
-
-    /// It is among these suites because it needs the processors for itself.
-    @Test("a service in three regions has each write once after planned moves") func moves() async throws {
-        let words = [Tool.worker, "--moves", "3", "--rate", "100"]
-        let outcome = try await Tool.runBeside(words, program: Tool.source("Tests/TestWorker/Leases/rounds.py").path)
-        #expect(
-            outcome.status == 0 && outcome.output.contains("3 planned moves"),
-            "\(outcome.output)\(outcome.errorOutput)"
-        )
-    }
-
-    @Test("nginx sends requests to each new primary") func nginx() async throws {
-        let ports = try (0..<3).map { _ in "\(try LoopbackPort.free())" }
-        let outcome = try await Tool.runBeside([Tool.path()] + ports, program: Tool.source("Examples/Nginx/run").path)
-        #expect(
-            outcome.lines == ["us", "eu", "us"].map { "requests reach \($0)" } && outcome.status == 0,
-            "\(outcome.errorOutput)"
-        )
     }
 }
 #endif

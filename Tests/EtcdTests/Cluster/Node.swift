@@ -9,32 +9,21 @@ import TestSupport
 final class Node: Sendable {
     let name: String
     let port: UInt16
-    private let host: String
     private let directory: String
     private let endpoints: [String]
     private let arguments: [String]
     private let process = Lock<ChildProcess?>(nil)
 
-    /// Creates a node that reaches etcd's members at `endpoints`, and listens on `host`.
-    init(
-        _ name: String,
-        port: UInt16,
-        on host: String = "127.0.0.1",
-        in directory: String,
-        _ endpoints: [String],
-        _ arguments: [String]
-    ) {
+    /// Creates a node that reaches etcd's members at `endpoints`.
+    init(_ name: String, port: UInt16, in directory: String, _ endpoints: [String], _ arguments: [String]) {
         self.name = name
         self.port = port
-        self.host = host
         self.directory = directory
         self.endpoints = endpoints
         self.arguments = arguments
     }
 
-    var path: String { "\(directory)/\(name)" }
-
-    var processID: pid_t? { process.withLock { $0?.process } }
+    private var path: String { "\(directory)/\(name)" }
 
     /// Everything that the process has logged.
     var log: String { (try? String(contentsOfFile: "\(path).log", encoding: .utf8)) ?? "" }
@@ -42,7 +31,7 @@ final class Node: Sendable {
     func start() throws {
         let output = try File(appendingTo: "\(path).log")
         let words = [
-            path, "--name", name, "--etcd", endpoints.joined(separator: ","), "--listen", "\(host):\(port)",
+            path, "--name", name, "--etcd", endpoints.joined(separator: ","), "--listen", "127.0.0.1:\(port)",
         ]
         let child = try ProcessOwner.start(
             Tool.path("holdfast-node"),
@@ -59,23 +48,13 @@ final class Node: Sendable {
         }
     }
 
-    /// Ends the process by a signal, and returns how it ended.
-    @discardableResult
-    func end(by signal: Int32) -> ChildProcess.Ending? {
+    /// Ends the process by a signal, and waits until it has ended.
+    func end(by signal: Int32) {
         process.withLock { process in
-            guard let child = process else { return nil }
+            guard let child = process else { return }
             _ = kill(child.process, signal)
-            defer { process = nil }
-            return try? child.wait(atMost: 60_000_000_000)
-        }
-    }
-
-    /// Waits for the process to end by itself, and returns how it ended; nil if it does not end within a minute.
-    func ended() -> ChildProcess.Ending? {
-        process.withLock { process in
-            guard let child = process, let ending = (try? child.wait(atMost: 60_000_000_000)) ?? nil else { return nil }
+            _ = try? child.wait(atMost: 60_000_000_000)
             process = nil
-            return ending
         }
     }
 

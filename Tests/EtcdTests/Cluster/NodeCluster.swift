@@ -14,21 +14,17 @@ final class NodeCluster: Sendable {
     let nodes: [Node]
     /// For each replica, a relay to each etcd member.
     let relays: [[Relay]]
-    private let proxy: EtcdProxy?
     private let directory: TemporaryDirectory
 
     /// Starts a cluster, and returns when every replica answers.
     ///
-    /// Each replica also gets the command-line options `arguments`. With a proxy, all relays lead to that.
-    init(members: Int = 3, replicas: Int = 3, proxy kind: EtcdProxy.Kind? = nil, _ arguments: [String] = [])
-        async throws
-    {
+    /// Each replica also gets the command-line options `arguments`.
+    init(members: Int = 3, replicas: Int = 3, _ arguments: [String] = []) async throws {
         var options = EtcdCluster.Options(members: members)
         // The disks of a test machine are slow, so etcd needs longer timeouts.
         options.arguments = ["--heartbeat-interval", "100", "--election-timeout", "1000"]
         etcd = try await EtcdCluster(options)
-        proxy = if let kind { try EtcdProxy(kind, to: etcd) } else { nil }
-        let endpoints = proxy.map { [$0.endpoint] } ?? etcd.endpoints
+        let endpoints = etcd.endpoints
         directory = try TemporaryDirectory()
         var relays: [[Relay]] = []
         var nodes: [Node] = []
@@ -42,7 +38,7 @@ final class NodeCluster: Sendable {
                     port: try LoopbackPort.free(),
                     in: directory.path,
                     own.map(\.endpoint),
-                    (arguments.contains("--maintenance") ? [] : ["--maintenance", "200"]) + arguments
+                    ["--maintenance", "200"] + arguments
                 )
             )
         }
@@ -54,11 +50,11 @@ final class NodeCluster: Sendable {
 
     deinit { for node in nodes { node.end(by: SIGKILL) } }
 
-    /// Waits until the given replicas, or all of them, answer linearizable reads.
+    /// Waits until all replicas answer linearizable reads.
     ///
     /// It restarts replicas that have ended by themselves.
-    func waitUntilReady(_ which: [Int]? = nil) async throws {
-        for node in (which ?? Array(nodes.indices)).map({ nodes[$0] }) {
+    func waitUntilReady() async throws {
+        for node in nodes {
             var last: Answer?
             var isReady = false
             for _ in 0..<120 where !isReady {

@@ -80,12 +80,8 @@ public final class EtcdCluster: Sendable {
 
     /// Starts a member that has ended, or that was never started.
     ///
-    /// - Parameters:
-    ///   - member: The number of the member.
-    ///   - arguments: Additional arguments, after those of the options. If an argument is given twice, the last one is
-    ///     used.
     /// - Throws: The system's error.
-    public func start(_ member: Int, arguments: [String] = []) throws { try members[member].start(arguments) }
+    public func start(_ member: Int) throws { try members[member].start() }
 
     /// Ends a member with SIGKILL, and returns when it has gone.
     public func kill(_ member: Int) { members[member].end(by: SIGKILL) }
@@ -107,7 +103,7 @@ public final class EtcdCluster: Sendable {
             member.end(by: SIGKILL)
             try member.wipe()
         }
-        for member in members { try member.start([]) }
+        for member in members { try member.start() }
         try await waitUntilHealthy()
     }
 
@@ -125,7 +121,7 @@ public final class EtcdCluster: Sendable {
         let all = members.map(\.address) + [new]
         let joining = EtcdMember(new, among: all, joins: true, in: directory, certificates, options)
         current.withLock { $0.append(joining) }
-        try joining.start([])
+        try joining.start()
         try await waitUntilHealthy([members.count - 1])
         // A line is: ID, status, name, ...
         let list = try await control(["member", "list"]).split(separator: "\n").map { $0.split(separator: ",") }

@@ -65,12 +65,12 @@ final class EtcdMember: Sendable {
         return text.split(separator: "\n").suffix(5).joined(separator: "\n")
     }
 
-    func start(_ more: [String]) throws {
+    func start() throws {
         let output = try File(appendingTo: log)
         let environment = ProcessInfo.processInfo.environment.filter { !$0.key.hasPrefix("ETCD") }
         let child = try ProcessOwner.start(
             program,
-            arguments + more,
+            arguments,
             environment: environment,
             standardOutput: output,
             standardError: output
