@@ -86,7 +86,7 @@ class LocalTest(ProgramTest):
         self.assertIn('holdfast_lost_writes_total{region="eu",reason="damaged"} 0\n', metrics)
 
     def test_a_request_changes_only_the_settings_that_it_names(self) -> None:
-        node, named = self.node(), DEPLOYMENT | {"automaticFailover": True, "detectorPauseAfterMs": 9000}
+        node, named = self.node(), DEPLOYMENT | {"automaticFailover": True, "detectorPauseAfterMs": 7_200_000}
         node.post("/configure", named | {"regions": ["us", "eu"], "entriesMax": 5})
         node.post("/configure", {"regions": ["us", "eu", "ap"], "bytesMax": 1_000_000})
         settings = node.get("/configuration").json
