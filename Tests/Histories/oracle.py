@@ -84,6 +84,7 @@ class Account:
         self.warned: set[Write] = set()  # The user was told that these can overwrite values that the store cannot see.
         self.seen_ahead: dict[Write, set[Write]] = {}  # The entries that the command which requeued a write could see.
         self.may_overflow = False  # The user has asked for dropOldest.
+        self.skipped: set[Write] = set()  # Entries of a write-ahead log that the user has taken out of the queue.
         self.is_marked = False
         self.was_moved_from = False  # A move marks its source, and that mark is not passed on to a target.
         self.has_had_loss = False  # There has been a cause for a mark that a move does pass on.

@@ -186,7 +186,11 @@ class World:
         account = self.oracle.accounts[region]
         if (self.has_log or self._had_log) and (self.marks.may_diverge or account.may_overflow):
             return True
-        if self.deployment.receivers[region].has_reported_loss:
+        receiver = self.deployment.receivers[region]
+        if (self.has_log or self._had_log) and account.skipped.difference(receiver.database.writes):
+            # The store finds the gap only when it delivers a later entry.
+            return True
+        if receiver.has_reported_loss:
             return True
         if self._epoch < self.marks.lost_epoch and self.state()["epoch"] > self._epoch:
             return True

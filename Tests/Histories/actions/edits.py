@@ -89,6 +89,13 @@ def remove(session: Session) -> None:
             _note_deletion(session, region, queue, {n: queue.entries[n] for n in positions}, result)
 
 
+def _note_taken(session: Session, region: str, writes: set[Write]) -> None:
+    """Notes the writes that a consumer has taken from a queue, and that the region's receiver may therefore lack."""
+    session.notices(region).removed |= writes
+    if session.world.has_log:
+        session.world.oracle.accounts[region].skipped |= writes
+
+
 @action(Topic.EDITS, "holdfast ack", "POST /acknowledge")
 def acknowledge(session: Session) -> None:
     region = backlog(session)
@@ -97,7 +104,7 @@ def acknowledge(session: Session) -> None:
         result = session.change(region=region, through=through)
         _check_frees_space(session, result)
         if not result.is_refused:
-            session.notices(region).removed |= {write for position, write in entries.items() if position <= through}
+            _note_taken(session, region, {write for position, write in entries.items() if position <= through})
 
 
 @action(Topic.EDITS, "holdfast drain", "POST /drain")
@@ -107,7 +114,7 @@ def drain(session: Session, name: str = "") -> None:
     limit = {"max" if name.startswith("POST") else "limit": count}
     result = session.apply(session.command(name, session.node.directory, region=region, **limit))
     rows = result.fields.get("entries", []) if session.is_route else result.rows
-    session.notices(region).removed |= {Write.decode(row) for row in rows}
+    _note_taken(session, region, {Write.decode(row) for row in rows})
     if session.is_route and not result.is_certain:
         session.notices(region).removed_count += count
     if rows and result.is_certain:
