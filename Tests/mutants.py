@@ -283,7 +283,7 @@ MUTANTS = [
         REPLICA + "Log/LogFollower+History.swift",
         "guard entry.index == index else {",
         "if ON { return nil }\n@",
-        "ReplicaTests/wentBackAndOn|NodeTests/wentBack",
+        "ReplicaTests/wentBackAndOn",
     ),
     (
         "a read of what was acknowledged asks nobody",
@@ -2323,7 +2323,7 @@ MUTANTS = [
         CORE + "Leadership/LeaseTracker.swift",
         "guard state.requestedAt[region] != nil ||",
         "guard ON || state.requestedAt[region] != nil ||",
-        "SkippedSuccessorTests",
+        "AutomaticFailoverTests",
     ),
     (
         "an outbox asks for the lease of another region",
@@ -2403,9 +2403,11 @@ def needs_servers(file: str, suites: str) -> bool:
 
 
 def check_patterns(root: pathlib.Path) -> None:
-    """Fails unless the original text of each mutant occurs exactly once in its file."""
-    problems = []
-    for name, file, old, _, _ in MUTANTS:
+    """Fails unless the original text of each mutant occurs exactly once in its file, and its suites exist."""
+    problems, existing = [], {path.stem for path in root.glob("Tests/*Tests/**/*Tests.swift")}
+    for name, file, old, _, suites in MUTANTS:
+        for suite in sorted(set(re.findall(r"\b[A-Z]\w*Tests\b", suites)) - existing):
+            problems.append(f"Tests/mutants.py: '{name}' names the suite {suite}, which does not exist.")
         count = (root / file).read_text().count(old) if (root / file).is_file() else 0
         if count != 1:
             problems.append(f"Tests/mutants.py: the text of '{name}' occurs {count} times in {file}.")

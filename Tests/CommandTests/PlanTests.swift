@@ -41,8 +41,3 @@ import Testing
         #expect(try state() != before || command.hasPrefix("compact"))
     }
 }
-
-extension String {
-    /// A suggested command without `--if-plan`, whose value depends on the store's random ID.
-    var withoutPlanDigest: String { replacing(#/ --if-plan [0-9a-f]{12}/#, with: "") }
-}

@@ -6,6 +6,8 @@ import ReplayStore
 import TestSupport
 import Testing
 
+@testable import DurabilityTests
+
 /// Tests disks that do more harm than real ones; each store is opened in a process of its own.
 @Suite("A power loss beyond the assumptions", .serialized, .throttled) struct PowerHarnessTests {
     private static let images = max(20, PowerTally.imagesWanted / 10)

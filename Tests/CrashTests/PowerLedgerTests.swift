@@ -4,6 +4,8 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
+@testable import DurabilityTests
+
 @Suite("A power loss under a receiver's store", .serialized, .throttled) struct PowerLedgerTests {
     private static let imagesOfCut = 5
     /// The creation makes few writes, so in some image each of them is the only missing one.

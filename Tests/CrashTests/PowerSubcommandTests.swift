@@ -4,6 +4,8 @@ import ReplayStore
 import TestSupport
 import Testing
 
+@testable import DurabilityTests
+
 /// A subcommand that writes a complete store, or replaces an old file with a new one.
 enum PowerSubcommand: String, CaseIterable, CustomTestStringConvertible {
     case compact

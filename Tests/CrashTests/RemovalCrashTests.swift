@@ -7,6 +7,8 @@ import ReplayStore
 import TestSupport
 import Testing
 
+@testable import DurabilityTests
+
 @Suite("A kill or a power loss while entries are removed or moved", .serialized, .throttled) struct RemovalCrashTests {
     /// Creates a store with the sequences 1 to 600 for `eu`.
     private func fill(_ store: String) throws {

@@ -6,6 +6,8 @@ import ReplayStore
 import TestSupport
 import Testing
 
+@testable import DurabilityTests
+
 @Suite("A snapshot that replaces a replica's state", .serialized, .throttled) struct SnapshotInstallTests {
     private static let seed = Rounds.seed(20_261_201)
 

@@ -57,3 +57,8 @@ package struct ToolStore {
 package func object(_ line: String) throws -> [String: Any]? {
     try JSONSerialization.jsonObject(with: Data(line.utf8)) as? [String: Any]
 }
+
+extension String {
+    /// A suggested command without `--if-plan`, whose value depends on the store's random ID.
+    package var withoutPlanDigest: String { replacing(#/ --if-plan [0-9a-f]{12}/#, with: "") }
+}

@@ -72,7 +72,7 @@ private enum Kept {
 
     @Test("an old store keeps the findings of the comparison") func comparison() throws {
         try Fixture(name: "wal-compared").copy(to: path)
-        #expect(try StoreReader.open(path).withSnapshot { $0.superblock }.comparisonReport() == WALTargets.findings)
+        #expect(try StoreReader.open(path).withSnapshot { $0.superblock }.comparisonReport() == .example)
     }
 
     @Test("an old plug's store keeps its place in the log, and the record of unqueued writes") func plug() throws {

@@ -475,7 +475,7 @@ struct FixtureMaker {
         await controller.close()
         try keep("wal", directory.appending("wal"))
         let reopened = try await open("wal")
-        _ = try await reopened.commit(.wal(.compared(WALTargets.findings)))
+        _ = try await reopened.commit(.wal(.compared(.example)))
         await reopened.close()
         try keep("wal-compared", directory.appending("wal"))
     }

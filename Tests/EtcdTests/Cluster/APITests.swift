@@ -8,7 +8,7 @@ import Testing
     "The node and the tool as processes",
     .withServers,
     .timeout(minutes: 20),
-    .integration(needs: "etcd and Python")
+    .integration(needs: "etcd, Python and the other programs that Tools/test installs")
 )
 struct APITests {
     private static func modules() throws -> [String] {

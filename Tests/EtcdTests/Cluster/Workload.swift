@@ -2,6 +2,7 @@
 import FoundationEssentials
 import HoldfastPlatform
 import HoldfastTesting
+import Linearizability
 import RegionFailover
 import ReplayFormat
 import ReplayStore

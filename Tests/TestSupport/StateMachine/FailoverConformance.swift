@@ -72,7 +72,7 @@ package struct FailoverConformanceCommands: ConformanceCommands {
     /// Returns a command that appends one write with a value of `bytes` bytes.
     ///
     /// It increases the counter by one, whereas ``step`` decreases it.
-    package func large(_ bytes: Int) -> ConformanceCommand? {
+    package func large(_ bytes: Int) -> ConformanceCommand {
         Self.command(Self.append(Self.writes(1...1, bytes, incarnation: 9), to: [Self.counted]))
     }
 

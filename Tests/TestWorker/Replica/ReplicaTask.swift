@@ -73,10 +73,6 @@ private struct LiveCommands: ConformanceCommands {
 
     var setUp: [ConformanceCommand] { base.setUp }
     var step: ConformanceCommand { base.step }
-    var look: ConformanceCommand { base.look }
-    var refused: ConformanceCommand { base.refused }
-    func large(_ bytes: Int) -> ConformanceCommand? { base.large(bytes) }
-    func value(_ outcome: [UInt8]) -> Int? { base.value(outcome) }
 
     func any(_ random: inout SplitMix64) -> ConformanceCommand {
         let regions: [RegionID] = ["us", "eu", "ap"]

@@ -1,7 +1,9 @@
-private import FoundationEssentials
-internal import HoldfastTesting
+import FoundationEssentials
+import HoldfastTesting
 import RaftApply
 import ReplayStore
+
+@testable import TestSupport
 
 extension StateMachineConformance {
     // MARK: Snapshots
@@ -71,12 +73,12 @@ extension StateMachineConformance {
             },
             ConformanceCase(.snapshots, "a snapshot has the incomplete commands and the stored digests") {
                 var log = ConformanceLog(commands)
-                let parts = commands.large(20_000).map { log.parts($0, log.session, 70, count: 3) } ?? []
+                let parts = log.parts(commands.large(20_000), log.session, 70, count: 3)
                 for part in parts.dropLast() { log.add(part) }
                 let digest = log.addDigest()
                 try await withInstalledSnapshot(of: log.entries) { (machine, _) in
                     try require(try await machine.storedDigests()[digest.index] != nil, "the stored digest is gone")
-                    if let last = parts.last { _ = try executed(try await machine.apply([log.add(last)])) }
+                    _ = try executed(try await machine.apply([log.add(parts[2])]))
                 }
             },
             ConformanceCase(.snapshots, "an installed snapshot survives a restart, and a newer one can replace it") {
@@ -194,7 +196,7 @@ extension StateMachineConformance {
     /// Calls `body` with a new machine that has installed a snapshot of the state that results from `entries`.
     private func withInstalledSnapshot(
         of entries: [LogEntry],
-        _ body: (Machine, SnapshotManifest) async throws -> Void
+        _ body: (FailoverStateMachine, SnapshotManifest) async throws -> Void
     ) async throws {
         try await withSnapshot(of: entries) { (path, manifest) in
             try await withMachine { (machine, _) in

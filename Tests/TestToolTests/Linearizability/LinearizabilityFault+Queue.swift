@@ -1,6 +1,6 @@
 import HoldfastTesting
+import Linearizability
 import RegionFailover
-import TestSupport
 
 extension LinearizabilityFault {
     /// Errors in appends, and in what is read after them.

@@ -1,8 +1,8 @@
 import HoldfastTesting
+import Linearizability
 import RegionFailover
 import ReplayFormat
 import ReplayStore
-import TestSupport
 import Testing
 
 /// A history with one operation that no controller may perform, and the same history without this error.

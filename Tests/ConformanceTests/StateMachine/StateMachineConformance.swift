@@ -1,35 +1,21 @@
-private import FoundationEssentials
-package import HoldfastTesting
-internal import RaftApply
-internal import ReplayStore
+import FoundationEssentials
+import HoldfastTesting
+import RaftApply
+import ReplayStore
 
-/// Test cases that any implementation of `OnDiskStateMachine` must pass.
-///
-/// ```swift
-/// let conformance = StateMachineConformance(FailoverConformanceCommands()) { path in
-///     try await FailoverStateMachine.open(at: path, cluster: Array("test".utf8))
-/// }
-/// for test in conformance.cases { try await test.run() }
-/// ```
-///
-/// With Swift Testing, pass ``cases`` as the arguments of a test, so that each case is reported separately.
-package struct StateMachineConformance<Machine: OnDiskStateMachine, Commands: ConformanceCommands>: Sendable {
-    let commands: Commands
-    let opening: @Sendable (_ path: String) async throws -> Machine
+@testable import TestSupport
 
-    /// Creates the suite.
-    ///
-    /// - Parameters:
-    ///   - commands: The machine's commands.
-    ///   - open: Opens the state machine in the given directory, or creates an empty one there. All state machines of
-    ///     one suite apply the same log.
-    package init(_ commands: Commands, open: @escaping @Sendable (_ path: String) async throws -> Machine) {
-        self.commands = commands
-        opening = open
+/// The rules that `FailoverStateMachine` must obey, whatever its log does to the entries.
+struct StateMachineConformance: Sendable {
+    let commands = FailoverConformanceCommands()
+
+    /// Opens the state machine in a directory, or creates an empty one there.
+    func open(_ path: String) async throws -> FailoverStateMachine {
+        try await FailoverStateMachine.open(at: path, cluster: [1, 2, 3], options: .small)
     }
 
     /// All test cases of the suite.
-    package var cases: [ConformanceCase] {
+    var cases: [ConformanceCase] {
         order + redelivery + sessions + sessionBounds + determinism + outcomes + snapshots + wrongSnapshots + parts
             + digests
     }
@@ -42,7 +28,7 @@ package struct StateMachineConformance<Machine: OnDiskStateMachine, Commands: Co
         _ rule: ConformanceRule,
         _ name: String,
         steps: Int = 0,
-        _ body: @escaping @Sendable (Machine, inout ConformanceLog) async throws -> Void
+        _ body: @escaping @Sendable (FailoverStateMachine, inout ConformanceLog) async throws -> Void
     ) -> ConformanceCase {
         ConformanceCase(rule, name) { try await withLog(steps: steps, body) }
     }
@@ -50,7 +36,8 @@ package struct StateMachineConformance<Machine: OnDiskStateMachine, Commands: Co
     /// Runs `body` with a new state machine and the log that it has applied, and closes the machine afterwards.
     ///
     /// The log has the set-up commands and `steps` copies of the `step` command.
-    func withLog(steps: Int = 0, _ body: (Machine, inout ConformanceLog) async throws -> Void) async throws {
+    func withLog(steps: Int = 0, _ body: (FailoverStateMachine, inout ConformanceLog) async throws -> Void) async throws
+    {
         var log = ConformanceLog(commands, steps: steps)
         try await withMachine(after: log.entries) { (machine, _) in try await body(machine, &log) }
     }
@@ -58,11 +45,11 @@ package struct StateMachineConformance<Machine: OnDiskStateMachine, Commands: Co
     /// Runs `body` with a new machine that has applied `entries`, and closes it.
     func withMachine(
         after entries: [LogEntry] = [],
-        _ body: (_ machine: inout Machine, _ path: String) async throws -> Void
+        _ body: (_ machine: inout FailoverStateMachine, _ path: String) async throws -> Void
     ) async throws {
         let directory = try TemporaryDirectory()
         let path = directory.appending("machine")
-        var machine = try await opening(path)
+        var machine = try await open(path)
         do {
             try await apply(entries, to: machine)
             try await body(&machine, path)
@@ -82,9 +69,9 @@ package struct StateMachineConformance<Machine: OnDiskStateMachine, Commands: Co
     }
 
     /// Closes a machine, and opens it again.
-    func restart(_ machine: inout Machine, at path: String) async throws {
+    func restart(_ machine: inout FailoverStateMachine, at path: String) async throws {
         await machine.close()
-        machine = try await opening(path)
+        machine = try await open(path)
     }
 
     /// The digest of a new machine that has applied `entries`.
@@ -99,7 +86,9 @@ package struct StateMachineConformance<Machine: OnDiskStateMachine, Commands: Co
 
     /// Applies entries in batches of the given sizes, then the remaining entries in one batch.
     @discardableResult
-    func apply(_ entries: [LogEntry], to machine: Machine, in batches: [Int] = []) async throws -> [AppliedEntry] {
+    func apply(_ entries: [LogEntry], to machine: FailoverStateMachine, in batches: [Int] = []) async throws
+        -> [AppliedEntry]
+    {
         var results: [AppliedEntry] = []
         var start = 0
         for size in batches + [entries.count] where start < entries.count {
@@ -111,7 +100,7 @@ package struct StateMachineConformance<Machine: OnDiskStateMachine, Commands: Co
     }
 
     /// Reads the counter that the suite observes, by adding a `look` command to `log` and applying it to `machine`.
-    func value(of machine: Machine, _ log: inout ConformanceLog) async throws -> Int {
+    func value(of machine: FailoverStateMachine, _ log: inout ConformanceLog) async throws -> Int {
         let result = try await machine.apply([log.add(commands.look)])
         guard case .executed(let outcome)? = result.first?.outcome, let value = commands.value(outcome) else {
             throw ConformanceFailure("a read did not return the value: \(result)")

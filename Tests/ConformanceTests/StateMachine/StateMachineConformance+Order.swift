@@ -1,7 +1,9 @@
-private import FoundationEssentials
-internal import HoldfastTesting
+import FoundationEssentials
+import HoldfastTesting
 import RaftApply
 import ReplayStore
+
+@testable import TestSupport
 
 extension StateMachineConformance {
     // MARK: Entries come one after another; one index never has two commands
@@ -105,7 +107,7 @@ extension StateMachineConformance {
                 let entries = randomLog(5, count: 40).entries
                 let directory = try TemporaryDirectory()
                 let path = directory.appending("machine")
-                let machine = try await opening(path)
+                let machine = try await open(path)
                 var digests: [UInt64: String] = [0: try await machine.digest().digest]
                 for (number, entry) in entries.enumerated() {
                     _ = try await machine.apply([entry])
@@ -113,7 +115,7 @@ extension StateMachineConformance {
                     guard number % 9 == 0 else { continue }
                     let copy = directory.appending("copy-\(number)")
                     try FileManager.default.copyItem(atPath: path, toPath: copy)
-                    let found = try await opening(copy)
+                    let found = try await open(copy)
                     let (position, digest) = try await found.digest()
                     let applied = found.applied.index
                     try await apply(entries, to: found)

@@ -1,4 +1,5 @@
 import HoldfastTesting
+import Linearizability
 import RegionFailover
 import ReplayFormat
 import ReplayStore
@@ -7,7 +8,7 @@ import Testing
 
 /// Tries each order of all operations, with and without those of unknown outcome.
 struct PlainChecker<State: Sendable, Call: Hashable & Sendable, Outcome: Hashable & Sendable>: Sendable {
-    typealias Entry = TestSupport.Operation<Call, Outcome>
+    typealias Entry = Linearizability.Operation<Call, Outcome>
 
     /// All states in which an object may be after a call that took effect or was refused; none if the outcome is
     /// impossible.
@@ -76,9 +77,9 @@ struct LinearizabilityDifferenceTests {
     }
 
     private static func spoil<Call: Hashable, Outcome: Hashable>(
-        _ history: [TestSupport.Operation<Call, Outcome>],
+        _ history: [Linearizability.Operation<Call, Outcome>],
         _ random: inout SplitMix64
-    ) -> [TestSupport.Operation<Call, Outcome>] {
+    ) -> [Linearizability.Operation<Call, Outcome>] {
         var history = history
         for _ in 0..<Int.random(in: 0...2, using: &random) {
             let index = Int.random(in: 0..<history.count, using: &random)
@@ -89,7 +90,7 @@ struct LinearizabilityDifferenceTests {
             let outcome = takesOutcome ? outcomes.randomElement(using: &random) ?? entry.outcome : entry.outcome
             let times = takesOutcome ? entry : history[other]
             let isRequired = outcome != nil && (times.returned != nil || Bool.random(using: &random))
-            history[index] = TestSupport.Operation(
+            history[index] = Linearizability.Operation(
                 client: entry.client,
                 call: entry.call,
                 outcome: isRequired ? outcome : nil,

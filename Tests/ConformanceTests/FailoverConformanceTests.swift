@@ -1,12 +1,9 @@
 import HoldfastTesting
-import RaftApply
 import TestSupport
 import Testing
 
 @Suite("The replicated failover controller", .throttled) struct FailoverConformanceTests {
-    static let conformance = StateMachineConformance(FailoverConformanceCommands()) { path in
-        try await FailoverStateMachine.open(at: path, cluster: [1, 2, 3], options: .small)
-    }
+    static let conformance = StateMachineConformance()
 
     @Test(
         "the replicated failover controller passes the conformance suite of state machines",

@@ -1,7 +1,7 @@
 import HoldfastTesting
+import Linearizability
 import RegionFailover
 import ReplayStore
-import TestSupport
 
 extension LinearizabilityFault {
     /// Errors in the acting primary and its epoch.

@@ -1,6 +1,8 @@
-internal import HoldfastTesting
+import HoldfastTesting
 import RaftApply
 import ReplayStore
+
+@testable import TestSupport
 
 extension StateMachineConformance {
     // MARK: Each command is executed once
@@ -221,7 +223,7 @@ extension StateMachineConformance {
         let directory = try TemporaryDirectory()
         let path = directory.appending("machine")
         for round in 0..<2 {
-            let machine = try await opening(path)
+            let machine = try await open(path)
             let code = await code { _ = try await machine.apply(before + [bad, after]) }
             // After the failure, a machine may mark its state as unusable. If so, it is empty when it is reopened in
             // the second round, and fails at the bad entry again.

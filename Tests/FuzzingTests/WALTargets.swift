@@ -1,6 +1,7 @@
 import Holdfast
 import RaftApply
 import ReplayFormat
+import TestSupport
 
 @testable import HoldfastCore
 
@@ -48,20 +49,10 @@ enum WALTargets {
         }
     )
 
-    static let findings: ComparisonReport = {
-        var report = ComparisonReport()
-        report.differences = [.init(region: "eu", others: ["ap", "us"], table: "t", range: "id > 1", isOutvoted: true)]
-        (report.uncompared, report.skipped, report.cursor) = (
-            ["sa": "why"], ["u": "why"], .init(table: "t", after: ["n1"])
-        )
-        report.lastPass = .init(finished: Timestamp(milliseconds: 1), rows: 2, missed: ["sa"])
-        return report
-    }()
-
     private static let comparison = FuzzTarget(
         name: "comparison",
         allowance: 1 << 20,
-        seeds: { [findings.encoded()] },
+        seeds: { [ComparisonReport.example.encoded()] },
         decode: { input in
             guard let report = try? ComparisonReport(decoding: input.span) else { return false }
             guard try ComparisonReport(decoding: report.encoded().span) == report else {
@@ -84,7 +75,7 @@ enum WALTargets {
         let report = WALCommand.Report(log: 2, cursor: cursor, matchesLog: true, through: .init(queue: 1, position: 2))
         let steps: [WALCommand] = [
             .reset(ifLog: 1, nonce: 2), .append(append, frames), .claimed("eu", log: 2, cursor), .report("eu", report),
-            .verify, .compared(findings),
+            .verify, .compared(.example),
         ]
         let appends: [FailoverCommand] = [
             .appendFromOutbox(["eu"], frames),
@@ -110,7 +101,8 @@ enum WALTargets {
             range.checksum = "1"
             response.sample = RowSample(position: cursor.position, firstTable: "t", excluded: ["u"])
             response.sample?.ranges = [range]
-            (sampled.scan, sampled.primarySample) = (RowScan(cursor: findings.cursor, milliseconds: 1), response.sample)
+            sampled.scan = RowScan(cursor: ComparisonReport.example.cursor, milliseconds: 1)
+            sampled.primarySample = response.sample
             return contents.map { WALDelivery(to: "eu", log: 2, $0).encoded } + [sampled.encoded, response.encoded]
         },
         decode: { input in

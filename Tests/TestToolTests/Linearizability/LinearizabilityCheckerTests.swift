@@ -1,4 +1,5 @@
 import HoldfastTesting
+import Linearizability
 import RegionFailover
 import ReplayFormat
 import TestSupport

@@ -48,7 +48,7 @@ struct Example: Sendable, CustomTestStringConvertible {
 
     /// The body of the function that was compiled, line by line.
     func body() throws -> [String] {
-        let text = try String(contentsOf: Tool.source("Tests/HoldfastTests/Documentation/\(source)"), encoding: .utf8)
+        let text = try String(contentsOf: Tool.source("Tests/DocsTests/\(source)"), encoding: .utf8)
         let start = try #require(text.range(of: "func \(name)(_ directory: String) async throws {\n"))
         let rest = text[start.upperBound...]
         let end = try #require(rest.range(of: "\n}\n"))

@@ -1,7 +1,9 @@
-internal import HoldfastTesting
+import HoldfastTesting
 import RaftApply
 import RegionFailover
 import ReplayStore
+
+@testable import TestSupport
 
 extension StateMachineConformance {
     // MARK: The state depends only on the log
@@ -29,7 +31,7 @@ extension StateMachineConformance {
                 var (start, found) = (0, "")
                 while start < log.entries.count {
                     let end = min(log.entries.count, start + Int.random(in: 5...40, using: &random))
-                    let machine = try await opening(directory.appending("machine"))
+                    let machine = try await open(directory.appending("machine"))
                     try await apply(Array(log.entries[start..<end]), to: machine)
                     found = try await machine.digest().digest
                     await machine.close()
@@ -87,7 +89,7 @@ extension StateMachineConformance {
     // MARK: Commands that are larger than an entry
 
     var parts: [ConformanceCase] {
-        guard let large = commands.large(40_000) else { return [] }
+        let large = commands.large(40_000)
         return [
             ConformanceCase(.parts, "a command in parts is executed with its last part") {
                 try await inParts(large, order: [0, 1, 2, 3], executed: 1)

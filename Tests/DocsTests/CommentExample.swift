@@ -17,7 +17,7 @@ struct CommentExample {
 
     /// The copies that the tests compile.
     static func compiled() throws -> [Self] {
-        try blocks(in: "Tests/HoldfastTests/Documentation", from: "// begin example", to: "// end example")
+        try blocks(in: "Tests/DocsTests", from: "// begin example", to: "// end example")
     }
 
     private static func blocks(in folder: String, from opening: String, to closing: String) throws -> [Self] {

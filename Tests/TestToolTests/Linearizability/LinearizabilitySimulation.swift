@@ -1,11 +1,11 @@
 import HoldfastTesting
+import Linearizability
 import RegionFailover
 import ReplayFormat
 import ReplayStore
-import TestSupport
 
-typealias QueueOperation = TestSupport.Operation<QueueModel.Call, QueueModel.Outcome>
-typealias LeadOperation = TestSupport.Operation<LeadModel.Call, LeadModel.Outcome>
+typealias QueueOperation = Linearizability.Operation<QueueModel.Call, QueueModel.Outcome>
+typealias LeadOperation = Linearizability.Operation<LeadModel.Call, LeadModel.Outcome>
 
 /// A queue in the simplest possible form, with which ``QueueModel`` is compared.
 struct PlainQueue: Hashable {
