@@ -97,10 +97,11 @@ private final class LimitedTarget: ReplayTarget {
             let running = Task { try await service.run() }
             // The two tasks are the replay and the probes.
             try await time.advance(tasks: 2) { target.probes > 4 }
-            let begun = time.elapsedMilliseconds
+            try await until { time.areAsleep(tasks: 2) }
             target.isAway.store(false, ordering: .relaxed)
-            try await time.advance(tasks: 2) { !target.received.all.isEmpty }
-            #expect(time.elapsedMilliseconds - begun < 1000)
+            // The clock then stands still, because further steps could overtake the probe's response.
+            time.manual.advance(milliseconds: 999)
+            try await until { !target.received.all.isEmpty }
             service.shutDown()
             try await running.value
             #expect(target.received.sequences == [sequence])
