@@ -69,8 +69,8 @@ jobs:
           - Tests/Simulation/run --seed "${HOLDFAST_SEED}000000" --seconds 3600
           - Tests/Histories/run --setup local --seconds 3600 --jobs 4
           - Tests/Histories/run --setup replicas --seconds 3600 --jobs 4
-          # This also builds the tests without the trait Etcd, which .ci/run does not.
-          - Tools/test && HOLDFAST_SEED=0 Tests/RegionFailoverTests/mutants.py
+          # This also builds all tests without the trait Etcd, which .ci/run does not.
+          - Tools/test && Tools/build-tests && HOLDFAST_SEED=0 Tests/RegionFailoverTests/mutants.py
           # The first command installs the servers and the Python modules that the mutants need.
           - Tools/test --integration HeadTests && HOLDFAST_SEED=0 Tests/mutants.py --etcd
     env:

@@ -1,6 +1,6 @@
 """The drill and the receiver's tests under the real tracing agents of New Relic, Datadog and OpenTelemetry.
 
-`Tools/test --long APITests` runs this module, which needs root. By default, the agents contact their collectors and the
+`Tools/test --long agents` runs this module, which needs root. By default, the agents contact their collectors and the
 metadata services of clouds. That is turned off here, and they run in a network namespace that has only loopback.
 """
 

@@ -1,4 +1,4 @@
-"""The receiver with the real django-tenants and django-pgschemas. `Tools/test --long APITests` runs this module."""
+"""The receiver with the real django-tenants and django-pgschemas. `Tools/test --long tenant` runs this module."""
 
 import contextlib
 import functools

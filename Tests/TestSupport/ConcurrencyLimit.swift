@@ -88,7 +88,7 @@ public struct ConcurrencyLimit: SuiteTrait, TestTrait, TestScoping {
         }
     }
 
-    /// Records how long a test case ran, without its wait for a slot, for `Tools/test-report`.
+    /// Records how long a test case ran, without its wait for a slot, for `Tools/run-tests`.
     private static func record(_ duration: Duration, of test: Test) {
         guard let path = System.variable("HOLDFAST_TEST_DURATIONS") else { return }
         try? File(appendingTo: path).write(Array("\(duration / .seconds(1)) \(test.id)\n".utf8))
