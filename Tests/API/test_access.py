@@ -86,7 +86,7 @@ class AccessTest(ProgramTest):
         for wrapper in as_nobody, ["unshare", "--user"]:
             outcome = node_command(self.directory / "store", "--listen", f"127.0.0.1:{free_port()}", wrapper=wrapper)
             self.assertEqual(outcome.returncode, 64)
-            self.assertRegex(outcome.stderr, f"appears as user {NOBODY}.*--http-tokens")
+            self.assertRegex(outcome.stderr, f"user {NOBODY}.*--http-tokens")
             self.assertFalse((self.directory / "store").exists())
         node = self.local(f"--http-tokens={tokens}", name="guarded", wrapper=as_nobody)
         self.assertEqual(self.status_for_nobody(node.url + "/status"), 401)

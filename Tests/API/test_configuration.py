@@ -96,7 +96,7 @@ class ConfigurationTest(FileTest):
                     tomllib.loads(text)
                 else:
                     self.assertEqual(outcome.returncode, 64, outcome.stderr)
-                    self.assertRegex(outcome.stderr, r"is invalid in line \d+: ")
+                    self.assertRegex(outcome.stderr, r"line \d+: ")
 
     def test_a_running_node_survives_what_aborts_the_parser_and_parses_each_text_once(self) -> None:
         node = self.local("--config", self.file(GOOD))

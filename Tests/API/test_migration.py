@@ -68,7 +68,7 @@ class MigrationTest(RestoringTest):
 
         self.unpack("wal")
         expected = log("wal")
-        self.assertIn("not up to date", self.restore("wal", "--to", "r1", "--epoch", 9).stderr)
+        self.assertRegex(self.restore("wal", "--to", "r1", "--epoch", 9).stderr, "epoch 9.*--epoch")
         self.succeeds(self.restore("wal", "--to", "r1"))
         node = self.replica()
         self.assertEqual(log(node.url), expected)
@@ -102,7 +102,7 @@ class MigrationTest(RestoringTest):
         words = ["restore", "r1", "--to", "data", "--epoch", 1, "--up-to-date", "--yes"]
         self.assertEqual(tool(*words).returncode, 75)
         node.stop()
-        self.assertIn("shut down cleanly", tool(*words).stderr)
+        self.assertRegex(tool(*words).stderr, "--up-to-date.*SIGTERM")
 
         # So few writes are not merged, and each is larger in a block of its own than uncompressed.
         for limit in 600, 60_000:

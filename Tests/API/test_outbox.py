@@ -162,4 +162,4 @@ class OutboxTest(ProgramTest):
             self.assertEqual(node.ask("POST", f"/append?{query}", writes([4])).status, status, query)
         self.assertEqual([node.queue(region)["entries"] for region in ("us", "eu")], [0, 3])
         node.post("/control", 'configure {"remove":["eu"],"force":true}')
-        self.assertIn("no other region", node.ask("POST", "/append?except=us", writes([5])).text)
+        self.assertEqual(node.ask("POST", "/append?except=us", writes([5])).json["error"]["field"], "except")

@@ -224,7 +224,8 @@ class SmallDiskTest(ProgramTest):
         # The remaining entries would not fit uncompressed either.
         self.assertEqual(must("drop", nodes[0].url, *EU, "--key", "k1", "--yes")["dropped"], 1200)
         error = refusal("park", nodes[0].url, *EU, "--all", "--yes")
-        self.assertIn("replica 'r2' is too full", error["message"])
+        self.assertEqual(error["code"], "full")
+        self.assertIn("replica 'r2'", error["message"])
         self.assertEqual(must("dlq", "retry", nodes[1].url, *EU, "--all", "--force")["retried"], error["removed"])
         self.assertEqual([node.queue("eu")["entries"] for node in nodes], [2400] * 2)
         until(lambda: nodes[1].ask("POST", "/append?region=eu", writes([1])).status == 200)

@@ -116,7 +116,7 @@ class ReplicaDiskTest(ProgramTest):
         node.post("/configure", DEPLOYMENT)
         self.assertNotIn("disk", node.problems())
         fill(node, leaving=1 << 20)
-        self.assertIn("The disk of local has 1.0 MiB of 32.0 MiB free", node.problems())
+        self.assertRegex(node.problems(), r"local .* 1\.0 MiB of 32\.0 MiB")
         self.assertIn("holdfast_disk_free_bytes 1048576\n", node.get("/metrics").text)
 
     def test_the_snapshots_of_a_drained_backlog_are_deleted(self) -> None:

@@ -84,7 +84,7 @@ import Testing
         #expect(old.errorOutput.contains("Line 2: Sequence 3 of 'us'"), "\(old.errorOutput)")
         #expect(!old.errorOutput.contains("Write 1"), "\(old.errorOutput)")
         #expect(
-            old.errorOutput.contains("a greater sequence, or a greater incarnation, such as "),
+            old.errorOutput.contains("--incarnation") && old.errorOutput.contains("such as "),
             "\(old.errorOutput)"
         )
     }

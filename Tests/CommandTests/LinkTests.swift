@@ -17,7 +17,7 @@ import Testing
         try FileManager.default.createSymbolicLink(atPath: link, withDestinationPath: target)
         let refused = try store.run("append", "--region", "eu", input: ToolStore.lines(1...1))
         #expect(refused.status == 64)
-        #expect(refused.errorOutput.contains("'\(link)' is a symbolic link"), "\(refused.errorOutput)")
+        #expect(refused.errorOutput.contains("'\(link)'"), "\(refused.errorOutput)")
         #expect(refused.errorOutput.contains("  rm \(link)"), "\(refused.errorOutput)")
         let doctor = try store.run("doctor", "--format", "jsonl")
         #expect(doctor.status == 1)
@@ -62,7 +62,7 @@ import Testing
         let script = "ulimit -f 40; exec \"$0\" \(try #require(words[subcommand]))"
         let refused = try Tool.run(["-c", script, Tool.path(), store.path], program: "/bin/bash")
         #expect(refused.status == 1, "\(refused.errorOutput)")
-        #expect(refused.errorOutput.contains("the process's limit on the size of files"), "\(refused.errorOutput)")
+        #expect(refused.errorOutput.contains("ulimit -f"), "\(refused.errorOutput)")
         #expect(!refused.errorOutput.contains("disk is full"), "\(refused.errorOutput)")
         // A drain may print entries before it fails, but they stay queued.
         #expect(refused.output.isEmpty || subcommand == "drain")

@@ -34,7 +34,7 @@ import Testing
         let script = #"cat | TMPDIR="$2" "$0" append "$1" --region ap --skip-malformed"#
         let arguments = ["-c", script, Tool.path("holdfast"), target.path, target.directory.path]
         let outcome = try Tool.run(arguments, input: try export(), program: "/bin/sh")
-        #expect(outcome.status != 0 && outcome.errorOutput.contains("Earlier batches are committed"))
+        #expect(outcome.status != 0 && outcome.errorOutput.contains("holdfast drop"))
         #expect(outcome.errorOutput.contains("--as-new") && !outcome.errorOutput.contains("holdfast append"))
     }
 

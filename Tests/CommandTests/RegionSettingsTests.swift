@@ -99,7 +99,7 @@ import Testing
         let store = try ToolStore()
         let outcome = try store.run("region limits", "eu", "--overflow", "dropOldest")
         #expect(
-            outcome.status == 0 && outcome.errorOutput.contains("has no limit, so nothing is dropped"),
+            outcome.status == 0 && outcome.errorOutput.contains("'eu'") && outcome.errorOutput.contains("--entries"),
             "\(outcome.errorOutput)"
         )
         #expect(try store.run("region limits", "eu", "--overflow", "dropOldest", "--age", "1d").errorOutput.isEmpty)

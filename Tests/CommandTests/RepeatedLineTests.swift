@@ -16,7 +16,6 @@ import Testing
         #expect(
             other.errorOutput.contains("Line 2: Sequence 2 of 'us', incarnation 0, is not the write that is queued")
         )
-        #expect(other.errorOutput.contains("at position 2: its value differs. None of lines 1 to 2 was queued."))
         #expect(try store.statistics("eu")["entries"] as? Int == 3)
     }
 

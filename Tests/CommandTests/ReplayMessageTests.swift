@@ -208,7 +208,7 @@ import Testing
         let receiver = try CommandReceiver(1...1)
         try receiver.store.run("region replay", "eu", "--timeout", "300ms", "--attempts-max", "1")
         let outcome = try receiver.run("[ -e tried ] && exec cat; touch tried; exec sleep 100", "--once")
-        #expect(outcome.errorOutput.contains("it took longer than 'region replay --timeout' allows"))
+        #expect(outcome.errorOutput.contains("'region replay --timeout'"))
         #expect(!outcome.errorOutput.contains("cancelled"))
         #expect(outcome.errorOutput.contains("1 entry in 1 batch; the queue is empty. Could not be reached: 1 time."))
         let settings = try receiver.store.run("region replay", "eu", "--format", "table").output

@@ -66,8 +66,8 @@ import Testing
         let process = try receiver.start("touch begun; exit 75", [])
         let second = try receiver.run("cat > received", "--once")
         #expect(
-            second.status == 75
-                && second.errorOutput.contains("Another 'holdfast replay' is already sending to region 'eu'")
+            second.status == 75 && second.errorOutput.contains("'eu'")
+                && second.errorOutput.contains("'holdfast replay'")
         )
         #expect(!receiver.has("received"))
         end(process)

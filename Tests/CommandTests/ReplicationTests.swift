@@ -100,7 +100,10 @@ struct ReplicationTests {
             d.eu.faults.withLock { $0.isUnreachable = true }
             try await d.us.submit("a")
             let refused = try await run("replication stop STORE --yes", d)
-            #expect(refused.status == 1 && refused.errorOutput.contains("has not applied"), "\(refused.errorOutput)")
+            #expect(
+                refused.status == 1 && refused.errorOutput.contains("holdfast replication reset"),
+                "\(refused.errorOutput)"
+            )
             #expect(try await run("replication check-source STORE us --within 10m", d).status == 0)
             let history = try await run("history STORE", d)
             #expect(history.status == 0 && !history.output.contains("replayed"), "\(history.errorOutput)")

@@ -65,14 +65,14 @@ import Testing
         let append = ["append", store.path, "--region", "eu", "--batch", "3", "--print-acks"]
         let broken = try Tool.run(append, input: lines(1...7) + "{\n" + lines(9...9))
         #expect(
-            broken.status == 65 && broken.errorOutput.contains("run the input from line 7 on"),
+            broken.status == 65 && broken.errorOutput.contains("from line 7 "),
             "\(broken.errorOutput)"
         )
         #expect(broken.lines.last == #"{"region":"eu","first":4,"through":6,"accepted":3,"duplicates":0,"line":6}"#)
         try store.run("region limits", "eu", "--entries", "9")
         let full = try Tool.run(append, input: lines(7...12))
         #expect(
-            full.status == 1 && full.errorOutput.contains("give only the input from line 4 on"),
+            full.status == 1 && full.errorOutput.contains("from line 4 "),
             "\(full.errorOutput)"
         )
         try store.run("region limits", "eu", "--entries", "none")

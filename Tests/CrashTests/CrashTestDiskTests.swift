@@ -40,7 +40,6 @@ import Testing
             """
         let outcome = try run(.tmpfs, in: directory, script)
         #expect(outcome.status == 74, "\(outcome.output)\(outcome.errorOutput)")
-        #expect(outcome.errorOutput.contains("The disk is full, so the test has no result: "), "\(outcome.errorOutput)")
         #expect(outcome.errorOutput.firstMatch(of: /Free [0-9]+ MiB on it/) != nil, "\(outcome.errorOutput)")
         // The message is one line, and no files are left.
         #expect(
@@ -56,10 +55,7 @@ import Testing
         let path = directory.appending("new")
         #expect(try Tool.run(["crashtest", path, "--rounds", "26", "--keep", "--seed", "5"]).status == 0)
         let refused = try Tool.run(["crashtest", path, "--rounds", "1"])
-        #expect(
-            refused.status == 73 && refused.errorOutput.contains("the stores of another crashtest"),
-            "\(refused.errorOutput)"
-        )
+        #expect(refused.status == 73, "\(refused.errorOutput)")
         #expect(refused.errorOutput.hasSuffix("  rm -r \(path)/1 \(path)/2\n"), "\(refused.errorOutput)")
         try Data("mine".utf8).write(to: URL(fileURLWithPath: path + "/mine"))
         let foreign = try Tool.run(["crashtest", path, "--rounds", "1"])

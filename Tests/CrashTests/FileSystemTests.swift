@@ -60,7 +60,7 @@ import Testing
             """
         let outcome = try Self.onOverlay(directory, subcommands)
         #expect(outcome.status == 0, "\(outcome.errorOutput)")
-        #expect(outcome.errorOutput.contains("is on overlayfs. Move it to a separate volume"))
+        #expect(outcome.errorOutput.contains("overlayfs"))
     }
 
     @Test(
@@ -71,7 +71,7 @@ import Testing
         let receive = #"printf 'us 1 1\n.\n' | "$3" receive "$1/whole/ledger""#
         let outcome = try Self.onOverlay(directory, receive)
         #expect(outcome.status == 0 && outcome.lines == ["R", "A 1"], "\(outcome.output)\(outcome.errorOutput)")
-        #expect(outcome.errorOutput.contains("/whole/ledger' is on overlayfs. Move it to a separate volume"))
+        #expect(outcome.errorOutput.contains("/whole/ledger'") && outcome.errorOutput.contains("overlayfs"))
     }
 
     /// Runs a script in a new mount namespace with an overlay at `$1/whole`; `$2` is the tool, `$3` the worker.

@@ -143,7 +143,7 @@ private struct Site {
         try Data("pid 1, start 1, boot b, host h\na store is here\n".utf8).write(to: lock)
         let refused = try Tool.run(Maker.restore.arguments(site.sources[0], site.new))
         #expect(
-            refused.status == 73 && refused.errorOutput.contains("its data.mdb is missing"),
+            refused.status == 73 && refused.errorOutput.contains("data.mdb"),
             "\(refused.errorOutput)"
         )
         try Data("pid 1, start 1, boot b, host h\n".utf8).write(to: lock)

@@ -100,7 +100,7 @@ import Testing
         #expect(try positions(store) == Array(1...9))
         let part = try store.run("dlq retry", "--region", "eu", "--position", "2", "--position", "4")
         #expect(part.status == 1)
-        #expect(part.errorOutput.contains(" 6, 8 have the same keys"), "\(part.errorOutput)")
+        #expect(part.errorOutput.contains(" 6, 8 "), "\(part.errorOutput)")
         #expect(part.errorOutput.contains("  holdfast dlq retry \(store.path) --region eu --key k0\n"))
         #expect(try positions(store) == Array(1...9))
         let whole = ["2", "4", "6", "8"].flatMap { ["--position", $0] }

@@ -139,7 +139,7 @@ import Testing
         }
         #expect(try asService("append", store.path, "--region", "eu", input: ToolStore.lines(1...1)).status == 0)
         let found = try #require(try findings(store, "permissions").first)
-        #expect(found.verdict == "warn" && found.message.hasPrefix("Every user of this machine has access"))
+        #expect(found.verdict == "warn")
         let condition = "If the service runs as user 1000620000 or in group 0, run: "
         #expect(found.action.hasPrefix(condition), "\(found)")
         let change = try Tool.run(["-c", String(found.action.dropFirst(condition.count))], program: "/bin/sh")

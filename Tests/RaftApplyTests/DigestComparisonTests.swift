@@ -27,7 +27,7 @@ import Testing
             try await cluster.start(2)
         }
         try await until { cluster.failure(of: 2) != nil }
-        #expect(cluster.failure(of: 2)?.message.contains("differs from the majority's") == true)
+        #expect(cluster.failure(of: 2)?.code == .digestMismatch && cluster.failure(of: 2)?.field == nil)
         // No other reason for a comparison has come up yet.
         #expect(cluster[2].replica.stateMachine.applied.index < ReplicationLimits.digestInterval)
         #expect(cluster.failure(of: 0) == nil && cluster.failure(of: 1) == nil)

@@ -93,7 +93,7 @@ import Testing
         plug.apply([], at: 5)
         let error = #expect(throws: HoldfastError.self) { try plug.sync() }
         #expect(error?.code == .unknownCommand)
-        #expect(error?.message.contains("index 4 (\(entry.count) bytes) is not one of Holdfast's") == true)
+        #expect(error?.message.contains("index 4 (\(entry.count) bytes)") == true)
         #expect(throws: HoldfastError.self) { try plug.checkAppend([], to: ["eu"]) }
         #expect(try await indexAfterRestart(plug) == 3)
     }

@@ -85,7 +85,7 @@ struct OutboxRepairTests {
             let refusal = await #expect(throws: HoldfastError.self) {
                 try await home.write(waitMilliseconds: 0) { _ in }
             }
-            #expect(refusal?.message.contains("must first apply its queue of 1 write.") == true)
+            #expect(refusal?.code == .notLeader && refusal?.message.contains(" 1 write.") == true)
             try await controller.resume("eu")
             #expect(try await home.write(waitMilliseconds: 600_000) { _ in try eu.effects() } == ["old"])
         }

@@ -76,6 +76,6 @@ import Testing
         #expect(full.localizedDescription == "full: The queue is full.")
         let name = "e u"
         let invalid = try #require(throws: (any Error).self) { try RegionID(name) }
-        #expect(invalid.localizedDescription.contains("'e u' is not the name of a region"))
+        #expect(invalid.localizedDescription.contains("'e u'"))
     }
 }

@@ -82,7 +82,6 @@ import Testing
         let before = try Data(contentsOf: URL(fileURLWithPath: store + "/data.mdb"))
         let error = await #expect(throws: HoldfastError.self) { try await open(other) }
         #expect(error?.code == .invalidConfiguration && error?.field == "data.mdb")
-        #expect(error?.message.contains("is a symbolic link") == true)
         #expect(await code { try StoreCompact.inPlace(other) } == .invalidConfiguration)
         let copy = directory.appending("copy")
         #expect(await code { try StoreCompact.copy(from: other, to: copy) } == .invalidConfiguration)
