@@ -1,5 +1,6 @@
 import Foundation
 import Holdfast
+import HoldfastBytes
 import HoldfastTesting
 import RaftApply
 import ReplayFormat
@@ -25,8 +26,8 @@ struct RecordedLog {
         directory = try TemporaryDirectory()
         try fixture.copy(to: directory.appending("fixture"))
         let text = try String(contentsOfFile: directory.appending("fixture/log"), encoding: .utf8)
-        records = try text.split(separator: "\n").map { line in
-            let fields = line.split(separator: " ").map(String.init)
+        records = try text.utf8.split(separator: UInt8(ascii: "\n")).map { line in
+            let fields = line.split(separator: UInt8(ascii: " ")).map { String(decoding: $0, as: UTF8.self) }
             let entry = LogEntry(index: try #require(UInt64(fields[0])), command: try #require(Self.bytes(fields[1])))
             return Record(entry: entry, outcome: fields[2], digest: fields[3])
         }
@@ -58,9 +59,5 @@ struct RecordedLog {
     }
 
     /// Parses hexadecimal digits; returns nil for any other text.
-    private static func bytes(_ text: String) -> [UInt8]? {
-        let digits = text.compactMap(\.hexDigitValue)
-        guard digits.count == text.count else { return nil }
-        return stride(from: 0, to: digits.count, by: 2).map { UInt8(digits[$0] << 4 | digits[$0 + 1]) }
-    }
+    private static func bytes(_ text: String) -> [UInt8]? { hexadecimalBytes(text.utf8.span) }
 }
