@@ -82,6 +82,8 @@ class TargetResult:
         errors += [f"{test} did not finish." for test in self.started if test not in self.ended]
         if not self.may_skip:
             errors += [f"{test} was skipped, but CI must run every test." for test in self.skipped]
+        if not self.started:
+            errors.append(f"No test of {self.target} has run. Integration tests need 'Tools/test --integration'.")
         # A sanitizer's report or a surviving process fails the run although every test has passed.
         if self.status and not self.issues:
             errors.append(f"The process of {self.target} exited with status {self.status}.")
@@ -126,8 +128,5 @@ def report(results: list[TargetResult]) -> bool:
     if targets := [result.target for result in results if result.errors]:
         print(f"FAILED: {counted(len(failed), 'test') if failed else 'errors'} in {', '.join(targets)}.")
         return False
-    if not (ended := sum(len(result.ended) for result in results)):
-        print("FAILED: no test has run. Integration tests need 'Tools/test --integration'.")
-        return False
-    print(f"PASSED: {counted(ended, 'test')}.")
+    print(f"PASSED: {counted(sum(len(result.ended) for result in results), 'test')}.")
     return True
