@@ -258,6 +258,13 @@ MUTANTS = [
         "FullAcknowledgeTests|FullDiskTests",
     ),
     (
+        "nothing is kept for acknowledgements on a full disk",
+        STORE + "Commit/StoreCore+Persist.swift",
+        "maySpendReserve && failure.error.isDiskFull",
+        "!ON && @",
+        "FullAcknowledgeTests|FullDiskTests",
+    ),
+    (
         "the data file has no space for the changes in the journal",
         STORE + "Commit/Transactor.swift",
         "reserveSpace(for: appends, controls: adding, pending: core.memtable.size)",
@@ -1745,6 +1752,13 @@ MUTANTS = [
         "OutboxRepairTests/backlog",
     ),
     (
+        "outbox: a promoted region writes before it has applied its queue",
+        CORE + "Leadership/Lease.swift",
+        "let waits = backlog != nil",
+        "let waits = !ON && backlog != nil",
+        "OutboxRepairTests/backlog",
+    ),
+    (
         "outbox: a reused number counts as a repeated write",
         STORE + "Write/StoreTransaction+Outbox.swift",
         "if sender.isTable, let index = writes",
@@ -2323,7 +2337,7 @@ MUTANTS = [
         CORE + "Leadership/LeaseTracker.swift",
         "guard state.requestedAt[region] != nil ||",
         "guard ON || state.requestedAt[region] != nil ||",
-        "AutomaticFailoverTests",
+        "AutomaticFailoverTests/onlyAsPrimary",
     ),
     (
         "an outbox asks for the lease of another region",
