@@ -26,6 +26,8 @@ final class HostedPlugs: Sendable {
         for member in 0..<count { try await open(member) }
         for member in 0..<count { connect(member) }
         if count > 0 { try await ReplicatedController(self[0]).configure(Replicas.configuration) }
+        // A session that a member opened during the test would make the sequence numbers jump.
+        try await until { !(0..<count).contains { self[$0].replica.needsFirstSession } }
     }
 
     subscript(_ member: Int) -> RaftPlug {

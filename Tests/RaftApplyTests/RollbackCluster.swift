@@ -37,7 +37,10 @@ final class RollbackCluster: Sendable {
         controller = ReplicatedController(plugs[0])
         if let snapshot { try restore(snapshot) }
         for (member, plug) in plugs.enumerated() { plug.connect(isLeading: { member == 0 }, propose: deliver) }
-        if snapshot == nil, configures { try await controller.configure(Replicas.configuration) }
+        guard snapshot == nil, configures else { return }
+        try await controller.configure(Replicas.configuration)
+        // A session that a member opened during the test would make the sequence numbers jump.
+        try await until { !plugs.contains(where: \.replica.needsFirstSession) }
     }
 
     private func deliver(_ entry: [UInt8]) {
