@@ -42,6 +42,7 @@ final class DefectiveCluster: PluggedCluster {
     private struct State {
         var handed: [Int: UInt64] = [:]
         var starts: [Int: Int] = [:]
+        var commands: [Int: Int] = [:]
         var kept: [Int: ([UInt8], UInt64)] = [:]
         var snapshot: String?
         var hasElected = false
@@ -88,7 +89,10 @@ final class DefectiveCluster: PluggedCluster {
             defer { state.handed[member] = max(index, state.handed[member] ?? 0) }
             guard member > 0 else { return [(entry, index)] }
             switch defect {
-            case .losesEntries where index % 5 == 0: return []
+            // Losing a note changes no state, and a slow run has so many notes that they could take all the losses.
+            case .losesEntries where entry.first != 0:
+                state.commands[member, default: 0] += 1
+                return state.commands[member, default: 0].isMultiple(of: 5) ? [] : [(entry, index)]
             case .silentAfterElection where state.hasElected: return []
             case .repeatsNothing where !isNew: return []
             case .countsAgain where state.starts[member] ?? 0 > 1: return [(entry, index + 1)]
