@@ -63,7 +63,10 @@ jobs:
       matrix:
         command:
           - Tools/test --all
-          - Tools/test --long
+          # One job could reach its time limit every night, and never get to the last runs.
+          - Tools/test --long '^[A-B]'
+          - Tools/test --long '^[C-H]'
+          - Tools/test --long '^[^A-H]'
           - Tools/test --sanitizers
           - Tools/reference.py
           - Tests/Simulation/run --seed "${HOLDFAST_SEED}000000" --seconds 3600
