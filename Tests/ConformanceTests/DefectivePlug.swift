@@ -89,7 +89,8 @@ final class DefectiveCluster: PluggedCluster {
             defer { state.handed[member] = max(index, state.handed[member] ?? 0) }
             guard member > 0 else { return [(entry, index)] }
             switch defect {
-            // Losing a note changes no state, and a slow run has so many notes that they could take all the losses.
+            // Only commands are dropped. Entries that begin with 0 are notes, such as a member's report, whose loss
+            // changes no state and so cannot be detected.
             case .losesEntries where entry.first != 0:
                 state.commands[member, default: 0] += 1
                 return state.commands[member, default: 0].isMultiple(of: 5) ? [] : [(entry, index)]

@@ -116,13 +116,13 @@ import Testing
         await deployment.close()
     }
 
-    @Test("a region that asks only while it is the primary keeps its rank", arguments: EitherController.Kind.allCases)
+    @Test("a region that requests leases only as the primary keeps its rank", arguments: EitherController.Kind.allCases)
     func onlyAsPrimary(kind: EitherController.Kind) async throws {
         let deployment = try await EitherController(kind) { $0.automaticFailover = true }
         try await deployment.pass(seconds: 3, asking: ["us"], probed: Replicas.regions)
         try await deployment.pass(seconds: 13, probed: Replicas.regions)
         try #require(deployment.primary == "eu")
-        // The old primary learns of its demotion from one more request.
+        // The old primary learns of its demotion from its next lease request.
         try await deployment.pass(seconds: 1, asking: ["us", "eu"], probed: Replicas.regions)
         try await deployment.pass(seconds: 15, asking: ["eu"], probed: Replicas.regions)
         _ = try await deployment.controller.readmit("us", maximumPending: 0, force: false, ifEpoch: nil)

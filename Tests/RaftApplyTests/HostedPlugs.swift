@@ -26,7 +26,7 @@ final class HostedPlugs: Sendable {
         for member in 0..<count { try await open(member) }
         for member in 0..<count { connect(member) }
         if count > 0 { try await ReplicatedController(self[0]).configure(Replicas.configuration) }
-        // A session that a member opened during the test would make the sequence numbers jump.
+        // Each member opens a session in the background, after which the sequence numbers jump, so wait for that.
         try await until { !(0..<count).contains { self[$0].replica.needsFirstSession } }
     }
 

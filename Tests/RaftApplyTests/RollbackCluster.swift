@@ -39,7 +39,7 @@ final class RollbackCluster: Sendable {
         for (member, plug) in plugs.enumerated() { plug.connect(isLeading: { member == 0 }, propose: deliver) }
         guard snapshot == nil, configures else { return }
         try await controller.configure(Replicas.configuration)
-        // A session that a member opened during the test would make the sequence numbers jump.
+        // Each member opens a session in the background, after which the sequence numbers jump, so wait for that.
         try await until { !plugs.contains(where: \.replica.needsFirstSession) }
     }
 
