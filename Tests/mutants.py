@@ -2067,6 +2067,13 @@ MUTANTS = [
         "JournalLossTests/checkpointedRecord",
     ),
     (
+        "recover: a stopped write-ahead log is started again",
+        STORE_TOOLS + "Recover/SalvagedRows.swift",
+        "new.hasWAL = !isWALOff &&",
+        "new.hasWAL = (ON || !isWALOff) &&",
+        "SalvagedRowsTests",
+    ),
+    (
         "recover: the last applied index that is read wins",
         STORE_TOOLS + "Recover/SalvagedRows.swift",
         "if key == RaftRows.appliedKey,",

@@ -274,3 +274,21 @@ class WriteAheadTest(ProgramTest):
             until(lambda receiver=receiver: receiver.received)
             node.stop()
             must("check", node.directory, "--level", "full")
+
+    def test_a_recovery_does_not_start_a_stopped_log_again(self) -> None:
+        # The stop is then only in the journal, as on a node that has been running for a while.
+        node = self.local(wrapper=["env", "HOLDFAST_JOURNAL=0:1048576"])
+        node.post("/configure", DEPLOYMENT)
+        # These set the store's other feature bits, so that the stop is their last change.
+        node.post("/append?region=eu", writes([1, 2]))
+        must("ack", node.url, *EU, "--through", 2, "--yes")
+        node.post("/link", "wal-start {}")
+        must("replication", "stop", node.url, "--yes")
+        node.post("/append?region=eu", writes([3]))
+        node.stop()
+        must("recover", node.directory, "--to", self.directory / "recovered")
+        receiver = self.receiver()
+        recovered = self.local("--region", f"eu={receiver.url}", name="recovered")
+        recovered.post("/append?region=eu", writes([4]))
+        until(lambda: recovered.queue("eu")["entries"] == 0)
+        self.assertEqual(len(receiver.received), 2)
