@@ -2067,6 +2067,13 @@ MUTANTS = [
         "JournalLossTests/checkpointedRecord",
     ),
     (
+        "a write of the backlog is parked before the new primary's first lease request",
+        CORE + "Commands/FailoverCommand+Execute.swift",
+        "machine.leases.closings > 0",
+        "!ON && @",
+        "WhoMayLeadTests/rejectedBacklog",
+    ),
+    (
         "recover: a stopped write-ahead log is started again",
         STORE_TOOLS + "Recover/SalvagedRows.swift",
         "new.hasWAL = !isWALOff &&",

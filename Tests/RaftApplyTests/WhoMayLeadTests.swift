@@ -117,6 +117,20 @@ import Testing
         await deployment.close()
     }
 
+    @Test("a rejected write stays in the backlog before the successor's first request", arguments: Kind.allCases)
+    func rejectedBacklog(kind: Kind) async throws {
+        let deployment = try await EitherController(kind)
+        _ = try await deployment.lease("us")
+        try await deployment.append(1...1, to: "eu")
+        try await deployment.target.commit(.closing(.failover(of: "us", .failover(to: "eu", force: false), ifEpoch: 1)))
+        try await deployment.target.commit(.closing(.finish(1)))
+        #expect(deployment.primary == "eu")
+        try await deployment.parkHead(of: "eu")
+        let lease = try await deployment.lease("eu")
+        #expect(lease.backlog == 1 && lease.validMilliseconds == 0)
+        await deployment.close()
+    }
+
     @Test("a switchover needs a confirmation only if a keeper asks during it", arguments: Kind.allCases, [false, true])
     func confirmation(kind: Kind, asks: Bool) async throws {
         let deployment = try await EitherController(kind)

@@ -92,7 +92,9 @@ extension FailoverCommand {
             let events = try transaction.replaceIfUnfitPrimary(region, now: now, version: version)
             if !events.isEmpty { return .events(events) }
         case .park(let region, let entries):
-            guard try !transaction.isRejectedBacklog(entries, of: region) else { return .count(0, isLast: true) }
+            guard try !transaction.isRejectedBacklog(entries, of: region, version: version) else {
+                return .count(0, isLast: true)
+            }
             return .count(try transaction.park(entries, of: region, now: now), isLast: true)
         case .remove(let step):
             let count = try transaction.remove(step, marksSource: version >= Self.movedAwayMarkVersion, now: now)
@@ -297,15 +299,19 @@ extension StoreTransaction {
         return events
     }
 
-    /// Whether a primary that takes leases has rejected these entries, and they were queued before its promotion.
+    /// Whether a primary that may take leases has rejected these entries, and they were queued before its promotion.
     ///
     /// Only an operator may set those aside, because the primary would then get a lease without them.
-    fileprivate mutating func isRejectedBacklog(_ entries: ParkedEntries, of region: RegionID) throws(HoldfastError)
-        -> Bool
+    fileprivate mutating func isRejectedBacklog(_ entries: ParkedEntries, of region: RegionID, version: UInt32)
+        throws(HoldfastError) -> Bool
     {
         guard entries.cause == .attempts, let machine = failover?.working, region == machine.actingPrimary,
-            machine.leases.needsClosing, let positions = machine.leases.backlogPositions
+            let positions = machine.leases.backlogPositions
         else { return false }
+        // Without a configured duration, a keeper is unknown from the promotion until its first request. But if the
+        // regions have keepers, the promotion has waited for a lease.
+        let hasWaited = version >= FailoverCommand.expectedKeeperVersion && machine.leases.closings > 0
+        guard machine.leases.needsClosing || hasWaited else { return false }
         return entries.positions.lowerBound < (try queue(region).row.startPosition) + positions
     }
 
