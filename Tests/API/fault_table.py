@@ -104,12 +104,13 @@ class Cluster:
         options = ["--etcd", ",".join(member.endpoint for member in self.etcd), "--region", f"eu={receiver.url}"]
         self.replicas = [NodeMachine(network, number, *options) for number in (1, 2, 3)]
         first = self.replicas[0].node
-        first.post("/configure", DEPLOYMENT | {"leaseMs": 5000})
+        # Until the clients run, nobody sends heartbeats, so a suspicion would never end.
+        first.post("/configure", DEPLOYMENT | {"leaseMs": 5000, "suspectAfterMs": 3_600_000})
         first.post("/limits?region=sa", {"ageMs": 600_000, "overflow": "dropOldest"})
         self.wait_until_healthy()
         self.clients = Clients(network.start_load_balancer(), receiver)
         until(lambda: len(self.clients.pushed) > 3 and self.clients.pulled)
-        first.post("/configure", {"automaticFailover": True})
+        first.post("/configure", {"automaticFailover": True, "suspectAfterMs": DEPLOYMENT["suspectAfterMs"]})
 
     @property
     def leader(self) -> NodeMachine:
