@@ -281,7 +281,7 @@ class WriteAheadTest(ProgramTest):
         node.post("/configure", DEPLOYMENT)
         # These set the store's other feature bits, so that the stop is their last change.
         node.post("/append?region=eu", writes([1, 2]))
-        must("ack", node.url, *EU, "--through", 2, "--yes")
+        must("ack", node.url, *EU, "--through", 2)
         node.post("/link", "wal-start {}")
         must("replication", "stop", node.url, "--yes")
         node.post("/append?region=eu", writes([3]))
