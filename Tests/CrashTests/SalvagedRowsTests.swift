@@ -44,41 +44,6 @@ import Testing
         #expect(rows.raft[RaftRows.appliedKey] == page(after: 3).last?.value)
     }
 
-    /// The first page of the table `controller` at a time, and that commit's superblock.
-    private func pages(at time: Int64, hasWAL: Bool, hasRow: Bool? = nil) -> [SalvagedPair] {
-        let rows = [
-            Key.controller("time"): ControllerRows.time(Timestamp(milliseconds: time), lastTick: nil),
-            WALState.key: hasRow ?? hasWAL ? WALState(store: StoreID(high: 1, low: 2)).encoded() : nil,
-            Key.controllerRegion("us"): [0],
-        ]
-        return page(after: hasWAL ? 3 : 1) + rows.compactMapValues(\.self).map { pair($1, key: $0, in: .controller) }
-    }
-
-    private func hasWAL(_ commits: [[SalvagedPair]], checkpointed: [RowChange] = []) -> Bool {
-        var rows = SalvagedRows()
-        for (number, pairs) in commits.enumerated() {
-            for pair in pairs { rows.addPair(pair, page: UInt64(number + 2)) }
-        }
-        rows.selectControllerRows()
-        rows.addCheckpointedPairs(checkpointed)
-        let hasWAL = rows.newSuperblock(store: .random(), now: Self.now).hasWAL
-        #expect(hasWAL || rows.controller[WALState.key] == nil)
-        return hasWAL
-    }
-
-    @Test("the newest commit says whether write-ahead replication is on", arguments: [false, true])
-    func stoppedLog(isOn: Bool) {
-        let commits = [pages(at: 1, hasWAL: !isOn), pages(at: 2, hasWAL: isOn)]
-        #expect(hasWAL(commits) == isOn && hasWAL(commits.reversed()) == isOn)
-    }
-
-    @Test("a checkpointed record of the journal ends write-ahead replication, but a lost row does not")
-    func logWithoutRow() {
-        let stop = RowChange(.delete, .controller, key: WALState.key, value: [])
-        #expect(!hasWAL([pages(at: 1, hasWAL: true)], checkpointed: [stop]))
-        #expect(hasWAL([pages(at: 1, hasWAL: true, hasRow: false)]))
-    }
-
     @Test("the loss of one row of the superblock does not lose the others", arguments: ["format", "store", "queues"])
     func missing(name: String) {
         var rows = SalvagedRows()

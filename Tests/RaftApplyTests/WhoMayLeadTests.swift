@@ -117,17 +117,21 @@ import Testing
         await deployment.close()
     }
 
-    @Test("a rejected write stays in the backlog before the successor's first request", arguments: Kind.allCases)
-    func rejectedBacklog(kind: Kind) async throws {
+    @Test(
+        "before the successor's first request, a rejected write stays in its backlog only if there were leases",
+        arguments: Kind.allCases,
+        [false, true]
+    )
+    func rejectedBacklog(kind: Kind, hadLease: Bool) async throws {
         let deployment = try await EitherController(kind)
-        _ = try await deployment.lease("us")
+        if hadLease { _ = try await deployment.lease("us") }
         try await deployment.append(1...1, to: "eu")
         try await deployment.target.commit(.closing(.failover(of: "us", .failover(to: "eu", force: false), ifEpoch: 1)))
         try await deployment.target.commit(.closing(.finish(1)))
         #expect(deployment.primary == "eu")
         try await deployment.parkHead(of: "eu")
-        let lease = try await deployment.lease("eu")
-        #expect(lease.backlog == 1 && lease.validMilliseconds == 0)
+        #expect(try await deployment.queue(of: "eu").dead == (hadLease ? 0 : 1))
+        #expect(try await deployment.target.health().backlog == (hadLease ? 1 : nil))
         await deployment.close()
     }
 

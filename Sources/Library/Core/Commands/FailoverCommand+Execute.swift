@@ -92,9 +92,7 @@ extension FailoverCommand {
             let events = try transaction.replaceIfUnfitPrimary(region, now: now, version: version)
             if !events.isEmpty { return .events(events) }
         case .park(let region, let entries):
-            guard try !transaction.isRejectedBacklog(entries, of: region, version: version) else {
-                return .count(0, isLast: true)
-            }
+            guard try !transaction.isRejectedBacklog(entries, of: region) else { return .count(0, isLast: true) }
             return .count(try transaction.park(entries, of: region, now: now), isLast: true)
         case .remove(let step):
             let count = try transaction.remove(step, marksSource: version >= Self.movedAwayMarkVersion, now: now)
@@ -299,19 +297,15 @@ extension StoreTransaction {
         return events
     }
 
-    /// Whether a primary that may take leases has rejected these entries, and they were queued before its promotion.
+    /// Whether a primary that takes leases has rejected these entries, and they were queued before its promotion.
     ///
     /// Only an operator may set those aside, because the primary would then get a lease without them.
-    fileprivate mutating func isRejectedBacklog(_ entries: ParkedEntries, of region: RegionID, version: UInt32)
-        throws(HoldfastError) -> Bool
+    fileprivate mutating func isRejectedBacklog(_ entries: ParkedEntries, of region: RegionID) throws(HoldfastError)
+        -> Bool
     {
         guard entries.cause == .attempts, let machine = failover?.working, region == machine.actingPrimary,
-            let positions = machine.leases.backlogPositions
+            machine.leases.needsClosing, let positions = machine.leases.backlogPositions
         else { return false }
-        // Without a configured duration, a keeper is unknown from the promotion until its first request. But if the
-        // regions have keepers, the promotion has waited for a lease.
-        let hasWaited = version >= FailoverCommand.expectedKeeperVersion && machine.leases.closings > 0
-        guard machine.leases.needsClosing || hasWaited else { return false }
         return entries.positions.lowerBound < (try queue(region).row.startPosition) + positions
     }
 
@@ -375,6 +369,7 @@ extension StoreTransaction {
             }
         }
         let (epoch, wasAwaited) = (currentLead.epoch, awaitsPrimary)
+        let hadLeases = failover?.working.leases.needsClosing == true
         let (outcome, changesLeases) = try updateMachine { (machine) throws(FailoverError) in
             let before = machine.leases
             machine.hasLegacyRules = version < FailoverCommand.safeLeadVersion
@@ -387,6 +382,10 @@ extension StoreTransaction {
             if currentLead.epoch != epoch || wasAwaited && !awaitsPrimary, version >= FailoverCommand.safeLeadVersion {
                 let row = try queue(currentLead.region).row
                 try updateMachine { $0.recordBacklog(positions: row.nextPosition - row.startPosition) }
+                // Expect a keeper in the successor too, or the replay could park its backlog before its first request.
+                if hadLeases, row.entries > 0, version >= FailoverCommand.expectedKeeperVersion, try wal() == nil {
+                    try updateMachine { $0.recordKeeper(in: $0.actingPrimary) }
+                }
             }
             try then(&self)
             try record(outcome.events)

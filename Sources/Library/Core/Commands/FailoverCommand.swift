@@ -242,7 +242,7 @@ extension FailoverCommand {
     package static let deliveryVersion: UInt32 = 12
     /// From this version on, the store remembers a region's first receipt until the setting `receipts` changes.
     static let keptReceiptsVersion: UInt32 = 13
-    /// From this version on, a rejected write stays in the backlog of a primary whose keeper has not asked yet.
+    /// From this version on, a successor with a backlog counts as having a keeper if its predecessor had one.
     static let expectedKeeperVersion: UInt32 = 13
     /// From this version on, an acknowledgement can park entries, a transaction can complete an ``OrderCheck``, a discard
     /// does not hide a new dead letter, and a retry under `parkKey` may exceed the limits.

@@ -38,11 +38,6 @@ struct SalvagedRows {
     private(set) var damaged = 0
     /// Whether one of them has the key and the size of the superblock's row `backup`.
     private var hasDamagedBackupRow = false
-    /// Whether the newest evidence shows that write-ahead replication is off, whatever older rows say.
-    ///
-    /// A recovered store resets its log, so reviving a stopped one would discard the writes that were queued since.
-    private var isWALOff = false
-    private var hasFormatWithoutWAL = false
 
     /// The controller's rows by page; rows on the same page are from the same commit.
     private var controllerPages: [UInt64: [[UInt8]: [UInt8]]] = [:]
@@ -123,7 +118,6 @@ struct SalvagedRows {
         } else if let fields = try? Row.open(value.span, key: key, in: .superblock) {
             if (try? kept.merge(row: key, fields.span)) == true { return true }
             guard let name = Superblock.Name(rawValue: String(decoding: key, as: UTF8.self)) else { return true }
-            if name == .format, !Self.hasWALFeature(fields) { hasFormatWithoutWAL = true }
             if let known = superblock[name], Self.isOlder(fields, than: known, name) { return true }
             superblock[name] = fields
         } else if (try? Row.open(value.span, key: key, in: .raft)) != nil {
@@ -140,7 +134,7 @@ struct SalvagedRows {
     /// Whether one version of a superblock row is from an earlier commit than another.
     private static func isOlder(_ fields: [UInt8], than known: [UInt8], _ name: Superblock.Name) -> Bool {
         switch name {
-        // The next queue number and the format's version only increase. For the feature that can end, see `isWALOff`.
+        // The next queue number and the format's version only increase. So do the features that recovery copies.
         case .queues, .format: return fields.lexicographicallyPrecedes(known)
         // The last 8 bytes are the number of the last checkpointed transaction.
         case .journal: return !known.suffix(8).lexicographicallyPrecedes(fields.suffix(8))
@@ -179,17 +173,9 @@ struct SalvagedRows {
         let clock = superblock[.clock].flatMap { fields in try? StoreClock(decoding: fields.span) }
         if clock?.isSetBack == true { new.clock = clock }
         if new.backedUp == nil, hasDamagedBackupRow { new.backedUp = now }
-        new.hasWAL = !isWALOff && (Self.hasWALFeature(superblock[.format] ?? []) || controller[WALState.key] != nil)
+        let features = superblock[.format].flatMap { try? Superblock.format(decoding: $0).1 } ?? 0
+        new.hasWAL = features & Superblock.walFeature != 0 || controller[WALState.key] != nil
         return new
-    }
-
-    private static func hasWALFeature(_ format: [UInt8]) -> Bool {
-        ((try? Superblock.format(decoding: format).1) ?? 0) & Superblock.walFeature != 0
-    }
-
-    private mutating func recordWAL(isOff: Bool) {
-        isWALOff = isOff
-        if isOff { controller[WALState.key] = nil }
     }
 
     /// Records which region a queue belongs to, and ignores the rest of the row, which may be from an older commit.
@@ -226,12 +212,7 @@ struct SalvagedRows {
                 candidates.swapAt(0, index)
             }
         }
-        selectControllerRows()
         pendingLeaves = []
-    }
-
-    /// Takes each of the controller's rows from the newest page that has it.
-    mutating func selectControllerRows() {
         func recency(_ page: [[UInt8]: [UInt8]]) -> (epoch: UInt64, event: UInt64, time: Int64) {
             let fields = page[Key.controller(ControllerRows.Name.time.rawValue)]
             let time = fields.flatMap { fields in try? ControllerRows.time(decoding: fields.span).0 }
@@ -239,15 +220,9 @@ struct SalvagedRows {
             // back.
             return (page.number(.epoch) ?? 0, page.number(.events) ?? 0, time?.milliseconds ?? .min)
         }
-        let pages = controllerPages.sorted { $0.key < $1.key }.sorted { recency($0.value) > recency($1.value) }
-        for page in pages { controller.merge(page.value) { newest, _ in newest } }
-        // The missing row alone proves nothing, because an earlier recovery may have lost it.
-        if let (number, newest) = pages.first, !pendingLeaves.contains(number), newest[WALState.key] == nil,
-            hasFormatWithoutWAL || controller[WALState.key] != nil
-        {
-            // The table can have several pages, so check that the row would be on this one.
-            let hasEarlier = newest.keys.contains { $0.lexicographicallyPrecedes(WALState.key) }
-            recordWAL(isOff: hasEarlier && newest.keys.contains(where: WALState.key.lexicographicallyPrecedes))
+        let pages = controllerPages.sorted { $0.key < $1.key }.map(\.value)
+        for page in pages.sorted(by: { recency($0) > recency($1) }) {
+            controller.merge(page) { newest, _ in newest }
         }
         controllerPages = [:]
     }
@@ -293,15 +268,11 @@ struct SalvagedRows {
         }
         let isNewer = controllerRows.number(.events) ?? 0 > controller.number(.events) ?? 0
         controller.merge(controllerRows) { found, journalled in isNewer ? journalled : found }
-        if let last = changes.last(where: { $0.table == .controller && $0.key == WALState.key }) {
-            recordWAL(isOff: last.kind == .delete || isWALOff && !isNewer)
-        }
     }
 
     /// Applies a change from the write-ahead journal; call ``finish(_:)`` first.
     mutating func apply(_ change: RowChange) {
         let key = change.key
-        if change.table == .controller, key == WALState.key { recordWAL(isOff: change.kind == .delete) }
         switch (change.kind, change.table) {
         case (.put, .queue(let queue)), (.add, .queue(let queue)), (.append, .queue(let queue)):
             if let header = try? BlockHeader(verifying: change.value.span) {
