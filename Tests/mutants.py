@@ -2069,16 +2069,16 @@ MUTANTS = [
     (
         "a write of the backlog is parked before the new primary's first lease request",
         CORE + "Commands/FailoverCommand+Execute.swift",
-        "machine.leases.closings > 0",
-        "!ON && @",
+        "if hadLeases, row.entries > 0,",
+        "if !ON, hadLeases, row.entries > 0,",
         "WhoMayLeadTests/rejectedBacklog",
     ),
     (
         "recover: a stopped write-ahead log is started again",
         STORE_TOOLS + "Recover/SalvagedRows.swift",
-        "new.hasWAL = !isWALOff &&",
-        "new.hasWAL = (ON || !isWALOff) &&",
-        "SalvagedRowsTests",
+        "new.hasWAL = !isWALStopped &&",
+        "new.hasWAL = (ON || !isWALStopped) &&",
+        "SalvagedRowsTests/stoppedLog",
     ),
     (
         "recover: the last applied index that is read wins",

@@ -4,6 +4,7 @@ import base64
 import json
 import pathlib
 import random
+import resource
 import shlex
 import shutil
 import subprocess
@@ -275,20 +276,33 @@ class WriteAheadTest(ProgramTest):
             node.stop()
             must("check", node.directory, "--level", "full")
 
-    def test_a_recovery_does_not_start_a_stopped_log_again(self) -> None:
-        # The stop is then only in the journal, as on a node that has been running for a while.
-        node = self.local(wrapper=["env", "HOLDFAST_JOURNAL=0:1048576"])
+    def stop_log_and_crash(self, journal: str, appended: list[int]) -> pathlib.Path:
+        node = self.local(wrapper=["env", f"HOLDFAST_JOURNAL={journal}"])
         node.post("/configure", DEPLOYMENT)
         # These set the store's other feature bits, so that the stop is their last change.
         node.post("/append?region=eu", writes([1, 2]))
         must("ack", node.url, *EU, "--through", 2)
         node.post("/link", "wal-start {}")
         must("replication", "stop", node.url, "--yes")
-        node.post("/append?region=eu", writes([3]))
+        for number in appended:
+            node.post("/append?region=eu", writes([number]))
         node.stop()
-        must("recover", node.directory, "--to", self.directory / "recovered")
+        return node.directory
+
+    def recover_and_append(self, store: pathlib.Path) -> list[str]:
+        """Returns the keys that the region receives."""
+        tool("recover", store, "--to", self.directory / "recovered")
         receiver = self.receiver()
         recovered = self.local("--region", f"eu={receiver.url}", name="recovered")
         recovered.post("/append?region=eu", writes([4]))
         until(lambda: recovered.queue("eu")["entries"] == 0)
-        self.assertEqual(len(receiver.received), 2)
+        return [key for key, _ in receiver.received]
+
+    def test_a_recovery_keeps_a_stop_of_the_log_that_is_only_in_the_journal(self) -> None:
+        self.assertEqual(self.recover_and_append(self.stop_log_and_crash("0:1048576", [])), ["k4"])
+
+    def test_a_recovery_from_older_pages_keeps_the_writes_since_the_stop_of_the_log(self) -> None:
+        store = self.stop_log_and_crash("1000:1048576", [3])
+        with (store / "data.mdb").open("r+b") as file:
+            file.write(bytes(2 * resource.getpagesize()))
+        self.assertEqual(self.recover_and_append(store)[-2:], ["k3", "k4"])

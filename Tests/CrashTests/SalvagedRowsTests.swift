@@ -44,6 +44,16 @@ import Testing
         #expect(rows.raft[RaftRows.appliedKey] == page(after: 3).last?.value)
     }
 
+    @Test("the journal says whether write-ahead replication was stopped", arguments: [false, true])
+    func stoppedLog(isRestarted: Bool) {
+        var rows = SalvagedRows()
+        for pair in page(after: 3) { rows.addPair(pair, page: 2) }
+        rows.apply(RowChange(.delete, .controller, key: WALState.key))
+        let state = pair(WALState(store: .random()).encoded(), key: WALState.key, in: .controller)
+        if isRestarted { rows.apply(RowChange(.put, .controller, key: state.key, value: state.value)) }
+        #expect(rows.newSuperblock(store: .random(), now: Self.now).hasWAL == isRestarted)
+    }
+
     @Test("the loss of one row of the superblock does not lose the others", arguments: ["format", "store", "queues"])
     func missing(name: String) {
         var rows = SalvagedRows()

@@ -32,6 +32,8 @@ package struct DatabaseCursor: Sendable, Hashable {
 /// The entries themselves are in the queues of the regions.
 package struct WALState: Sendable, Hashable {
     package static let key = Key.controller(ControllerRows.Name.wal.rawValue)
+    /// The start of the field `clock` in every entry of a log.
+    package static let clockPrefix = Array("holdfast-wal:".utf8)
     /// A region is stuck once its next batch has failed this often; one failure can be a deadlock or a lost connection.
     package static let stuckAttempts: UInt32 = 2
 

@@ -8,7 +8,7 @@ package enum RequestID {
     /// Extracts the request ID from the clock of an outbox write or of a log entry.
     package static func find(in clock: [UInt8]) -> ArraySlice<UInt8>? {
         if clock.starts(with: mark) { return clock[mark.count...] }
-        return clock.starts(with: WALEntry.clockPrefix) ? clock.dropFirst(WALEntry.requestOffset) : nil
+        return clock.starts(with: WALState.clockPrefix) ? clock.dropFirst(WALEntry.requestOffset) : nil
     }
 }
 

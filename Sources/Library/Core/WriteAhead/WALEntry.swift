@@ -5,12 +5,11 @@ internal import ReplayStore
 
 /// An entry of the write-ahead log (R1), which the queues store as an ordinary write.
 ///
-/// The write's incarnation is the ID of the log, and its sequence is the index. Its clock holds ``clockPrefix``, the
-/// entry's tag, the tag of its predecessor, and the ID of the request.
+/// The write's incarnation is the ID of the log, and its sequence is the index. Its clock holds a prefix, the entry's
+/// tag, the tag of its predecessor, and the ID of the request.
 package struct WALEntry: Sendable {
-    static let clockPrefix = Array("holdfast-wal:".utf8)
     /// The byte offset of the request ID in the write's `clock` field, after the prefix and two 8-byte tags.
-    package static let requestOffset = clockPrefix.count + 16
+    package static let requestOffset = WALState.clockPrefix.count + 16
 
     package let write: OutstandingWrite
     package let position: WALPosition
@@ -36,18 +35,19 @@ package struct WALEntry: Sendable {
             value: new.value,
             kind: new.kind,
             timestamp: Timestamp(milliseconds: wallMilliseconds),
-            clock: Self.clockPrefix + [UInt8](bigEndian: position.tag) + [UInt8](bigEndian: parent.tag) + request.utf8
+            clock: WALState.clockPrefix + [UInt8](bigEndian: position.tag) + [UInt8](bigEndian: parent.tag)
+                + request.utf8
         )
     }
 
     /// Decodes the entry from a queued write.
     init(_ write: OutstandingWrite) throws(HoldfastError) {
         let clock = write.clock
-        guard write.sequence > 0, clock.count > Self.requestOffset, clock.starts(with: Self.clockPrefix) else {
+        guard write.sequence > 0, clock.count > Self.requestOffset, clock.starts(with: WALState.clockPrefix) else {
             throw .malformed("sequence \(write.sequence) of '\(write.origin)' is not an entry of a write-ahead log")
         }
         self.write = write
-        position = WALPosition(index: write.sequence, tag: clock.span.bigEndian(at: Self.clockPrefix.count))
-        parent = WALPosition(index: write.sequence - 1, tag: clock.span.bigEndian(at: Self.clockPrefix.count + 8))
+        position = WALPosition(index: write.sequence, tag: clock.span.bigEndian(at: WALState.clockPrefix.count))
+        parent = WALPosition(index: write.sequence - 1, tag: clock.span.bigEndian(at: WALState.clockPrefix.count + 8))
     }
 }

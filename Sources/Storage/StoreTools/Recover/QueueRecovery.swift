@@ -25,6 +25,8 @@ struct QueueRecovery {
     private var dead = PositionSet()
     /// See ``DeliveryRecord/hole``; nil unless the recovery has lost writes that are newer than some which it has kept.
     private(set) var hole: UInt64?
+    /// Whether the queue has a write that is not an entry of a write-ahead log.
+    private(set) var hasPlainWrite = false
     /// The earlier positions of the writes that were also found at a later one.
     private var retried = PositionSet()
     /// The digest of the hash chain before each run of consecutive entries, with the run's first position.
@@ -106,6 +108,7 @@ struct QueueRecovery {
                     loader.setAnchor(for: region, at: position, chain: chainBefore)
                 }
                 try loader.add(entry, to: region)
+                hasPlainWrite = hasPlainWrite || !entry.write.clock.starts(with: WALState.clockPrefix)
                 queued.append(position...position)
             }
         }

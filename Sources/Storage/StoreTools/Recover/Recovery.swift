@@ -174,11 +174,13 @@ struct Recovery {
             try queue.write()
             results.append(queue.result)
             holes[region] = queue.hole
+            // Older pages can show a log that was stopped before this write was queued, and its reset would discard it.
+            if queue.hasPlainWrite { superblock.hasWAL = false }
             FaultPoint.reach(.recoverQueue)
         }
         // Keep the lost ranges of removed queues, including earlier queues of a region that now has a new one.
         for (owner, lost) in rows.lost where numbers[owner.region] != owner.queue { try loader.put(lost, of: owner) }
-        try writeController(snapshot, holes: holes, loader)
+        try writeController(snapshot, holes: holes, hasWAL: superblock.hasWAL, loader)
         for (number, bytes) in rows.dictionaries {
             for copy in 0..<DictionaryRow.copies {
                 try loader.put(bytes, key: DictionaryRow.key(number, copy: copy), in: .dictionaries)
@@ -241,13 +243,17 @@ struct Recovery {
         return numbers
     }
 
-    private func writeController(_ snapshot: FailoverMachine.Snapshot, holes: [RegionID: UInt64], _ loader: StoreLoader)
-        throws(HoldfastError)
-    {
+    private func writeController(
+        _ snapshot: FailoverMachine.Snapshot,
+        holes: [RegionID: UInt64],
+        hasWAL: Bool,
+        _ loader: StoreLoader
+    ) throws(HoldfastError) {
         var fields = rows.controller.filter { key, _ in
             guard let region = Key.queueRegion(key) else { return key.first == UInt8(ascii: "m") }
             return snapshot.configuration.regions.contains(region)
         }
+        if !hasWAL { fields[WALState.key] = nil }
         for (region, hole) in holes {
             let salvaged = fields[Key.deliveries(region)].flatMap { fields in try? DeliveryRecord(decoding: fields.span)
             }

@@ -38,6 +38,8 @@ struct SalvagedRows {
     private(set) var damaged = 0
     /// Whether one of them has the key and the size of the superblock's row `backup`.
     private var hasDamagedBackupRow = false
+    /// Whether the journal ends with write-ahead replication stopped, whatever the data file says.
+    private var isWALStopped = false
 
     /// The controller's rows by page; rows on the same page are from the same commit.
     private var controllerPages: [UInt64: [[UInt8]: [UInt8]]] = [:]
@@ -134,7 +136,8 @@ struct SalvagedRows {
     /// Whether one version of a superblock row is from an earlier commit than another.
     private static func isOlder(_ fields: [UInt8], than known: [UInt8], _ name: Superblock.Name) -> Bool {
         switch name {
-        // The next queue number and the format's version only increase. So do the features that recovery copies.
+        // The next queue number and the format's version only increase. Of two sets of features, the one with
+        // write-ahead replication wins, unless the journal or a queued write shows that it was stopped.
         case .queues, .format: return fields.lexicographicallyPrecedes(known)
         // The last 8 bytes are the number of the last checkpointed transaction.
         case .journal: return !known.suffix(8).lexicographicallyPrecedes(fields.suffix(8))
@@ -174,7 +177,7 @@ struct SalvagedRows {
         if clock?.isSetBack == true { new.clock = clock }
         if new.backedUp == nil, hasDamagedBackupRow { new.backedUp = now }
         let features = superblock[.format].flatMap { try? Superblock.format(decoding: $0).1 } ?? 0
-        new.hasWAL = features & Superblock.walFeature != 0 || controller[WALState.key] != nil
+        new.hasWAL = !isWALStopped && (features & Superblock.walFeature != 0 || controller[WALState.key] != nil)
         return new
     }
 
@@ -273,6 +276,7 @@ struct SalvagedRows {
     /// Applies a change from the write-ahead journal; call ``finish(_:)`` first.
     mutating func apply(_ change: RowChange) {
         let key = change.key
+        if change.table == .controller, key == WALState.key { isWALStopped = change.kind == .delete }
         switch (change.kind, change.table) {
         case (.put, .queue(let queue)), (.add, .queue(let queue)), (.append, .queue(let queue)):
             if let header = try? BlockHeader(verifying: change.value.span) {
