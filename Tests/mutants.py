@@ -2071,7 +2071,7 @@ MUTANTS = [
         CORE + "Commands/FailoverCommand+Execute.swift",
         "if hadLeases, row.entries > 0,",
         "if !ON, hadLeases, row.entries > 0,",
-        "WhoMayLeadTests/rejectedBacklog",
+        "WhoMayLeadTests/expectedKeeper",
     ),
     (
         "recover: a stopped write-ahead log is started again",

@@ -122,9 +122,9 @@ import Testing
         arguments: Kind.allCases,
         [false, true]
     )
-    func rejectedBacklog(kind: Kind, hadLease: Bool) async throws {
+    func expectedKeeper(kind: Kind, hadLease: Bool) async throws {
         let deployment = try await EitherController(kind)
-        if hadLease { _ = try await deployment.lease("us") }
+        if hadLease { try await deployment.target.commit(.recordKeeper("us")) }
         try await deployment.append(1...1, to: "eu")
         try await deployment.target.commit(.closing(.failover(of: "us", .failover(to: "eu", force: false), ifEpoch: 1)))
         try await deployment.target.commit(.closing(.finish(1)))

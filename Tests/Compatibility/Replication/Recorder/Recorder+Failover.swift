@@ -81,7 +81,9 @@ extension Recorder {
         }
         try await run(.dropDead("us", .all, below: .max))
         try await emptyQueues()
-        try await failBack()
+        // The primary was promoted with a backlog, so it counts as having a keeper.
+        try await readmit("us")
+        try await run(.closing(.finish(begin(.handover(to: "us", withinMilliseconds: 8000, ifEpoch: epoch)))))
     }
 
     private func begin(_ step: FailoverCommand.PendingChangeStep) async throws -> UInt64 {
