@@ -382,7 +382,8 @@ extension StoreTransaction {
             if currentLead.epoch != epoch || wasAwaited && !awaitsPrimary, version >= FailoverCommand.safeLeadVersion {
                 let row = try queue(currentLead.region).row
                 try updateMachine { $0.recordBacklog(positions: row.nextPosition - row.startPosition) }
-                // Expect a keeper in the successor too, or the replay could park its backlog before its first request.
+                // The old primary took leases, so assume that the new one does too. Otherwise the replay could park a
+                // rejected write of its backlog before it requests its first lease.
                 if hadLeases, row.entries > 0, version >= FailoverCommand.expectedKeeperVersion, try wal() == nil {
                     try updateMachine { $0.recordKeeper(in: $0.actingPrimary) }
                 }

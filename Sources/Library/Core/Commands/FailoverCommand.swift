@@ -242,7 +242,7 @@ extension FailoverCommand {
     package static let deliveryVersion: UInt32 = 12
     /// From this version on, the store remembers a region's first receipt until the setting `receipts` changes.
     static let keptReceiptsVersion: UInt32 = 13
-    /// From this version on, a successor with a backlog counts as having a keeper if its predecessor had one.
+    /// From this version on, a new primary with a backlog is assumed to take leases if the old one did.
     static let expectedKeeperVersion: UInt32 = 13
     /// From this version on, an acknowledgement can park entries, a transaction can complete an ``OrderCheck``, a discard
     /// does not hide a new dead letter, and a retry under `parkKey` may exceed the limits.

@@ -5,8 +5,8 @@ internal import ReplayStore
 
 /// An entry of the write-ahead log (R1), which the queues store as an ordinary write.
 ///
-/// The write's incarnation is the ID of the log, and its sequence is the index. Its clock holds a prefix, the entry's
-/// tag, the tag of its predecessor, and the ID of the request.
+/// The write's incarnation is the ID of the log, and its sequence is the index. Its clock holds `WALState.clockPrefix`,
+/// the entry's tag, the tag of its predecessor, and the ID of the request.
 package struct WALEntry: Sendable {
     /// The byte offset of the request ID in the write's `clock` field, after the prefix and two 8-byte tags.
     package static let requestOffset = WALState.clockPrefix.count + 16

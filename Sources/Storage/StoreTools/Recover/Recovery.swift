@@ -174,7 +174,8 @@ struct Recovery {
             try queue.write()
             results.append(queue.result)
             holes[region] = queue.hole
-            // Older pages can show a log that was stopped before this write was queued, and its reset would discard it.
+            // A plain write proves that write-ahead replication was stopped, even if stale pages say that it is on. Left
+            // on, it would reset its log at the next start, and so discard the queue.
             if queue.hasPlainWrite { superblock.hasWAL = false }
             FaultPoint.reach(.recoverQueue)
         }

@@ -136,8 +136,8 @@ struct SalvagedRows {
     /// Whether one version of a superblock row is from an earlier commit than another.
     private static func isOlder(_ fields: [UInt8], than known: [UInt8], _ name: Superblock.Name) -> Bool {
         switch name {
-        // The next queue number and the format's version only increase. Of two sets of features, the one with
-        // write-ahead replication wins, unless the journal or a queued write shows that it was stopped.
+        // The next queue number and the format's version only increase. The feature bit for write-ahead replication can
+        // also be cleared, so `isWALStopped` and `QueueRecovery.hasPlainWrite` override it.
         case .queues, .format: return fields.lexicographicallyPrecedes(known)
         // The last 8 bytes are the number of the last checkpointed transaction.
         case .journal: return !known.suffix(8).lexicographicallyPrecedes(fields.suffix(8))
