@@ -58,9 +58,12 @@ package struct FrameEntries: Sendable {
     package func rawBytes(_ index: Int) -> Int { columns.rawBytes(row(index)) }
 
     /// The total size of all entries' keys, values and clocks, in bytes.
-    package var rawBytes: Int {
-        if kept == nil { return columns.keys.size + columns.values.size + columns.clocks.size }
-        return (0..<count).reduce(0) { $0 + rawBytes($1) }
+    package var rawBytes: Int { rawBytes(in: 0..<count) }
+
+    /// The same for some of the entries.
+    func rawBytes(in indices: Range<Int>) -> Int {
+        if kept == nil, indices.count == count { return columns.keys.size + columns.values.size + columns.clocks.size }
+        return indices.reduce(0) { $0 + rawBytes($1) }
     }
 
     /// The first entry's identity if the frame needs no validation entry by entry; otherwise nil.

@@ -16,6 +16,19 @@ public struct QueueEntries: Sendable, Equatable, RandomAccessCollection {
         /// The queue position of this part's first entry.
         var position: UInt64
         var continuations: Continuations
+
+        /// A copy of the entry at this index of the whole collection.
+        func entry(at index: Int) -> QueueEntry {
+            let (offset, slot) = (index - self.index, start + index - self.index)
+            let write = entries.write(slot)
+            var entry = QueueEntry(
+                position: position + UInt64(offset),
+                enqueuedAt: entries.enqueuedAt(slot),
+                write: write
+            )
+            entry.continues = continuations[slot]
+            return entry
+        }
     }
 
     private var parts: [Part] = []
@@ -46,15 +59,8 @@ public struct QueueEntries: Sendable, Equatable, RandomAccessCollection {
 
     /// A copy of an entry.
     public subscript(index: Int) -> QueueEntry {
-        let part = parts[part(of: index)]
-        let slot = part.start + index - part.index
-        var entry = QueueEntry(
-            position: part.position + UInt64(index - part.index),
-            enqueuedAt: part.entries.enqueuedAt(slot),
-            write: part.entries.write(slot)
-        )
-        entry.continues = part.continuations[slot]
-        return entry
+        // The span lends the part, whereas the array would copy it.
+        parts.span[part(of: index)].entry(at: index)
     }
 
     /// Whether the append of an entry continues after it.
@@ -110,7 +116,7 @@ public struct QueueEntries: Sendable, Equatable, RandomAccessCollection {
     /// The total size of all keys, values and clocks, in bytes.
     public var rawBytes: Int {
         var bytes = 0
-        forEachPart { part, slots in for slot in slots { bytes += part.entries.rawBytes(slot) } }
+        forEachPart { part, slots in bytes += part.entries.rawBytes(in: slots) }
         return bytes
     }
 

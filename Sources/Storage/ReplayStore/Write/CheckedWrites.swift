@@ -78,10 +78,11 @@ struct CheckedWrites: Sendable {
     init(new writes: [NewWrite], to regions: [RegionID]) throws(HoldfastError) {
         try StoreLimits.checkCall(writes.count)
         var bytes = 0
-        for (index, write) in writes.enumerated() {
-            let sizes = (write.key.count, write.value.count, write.clock.count)
+        // Loop by index, since an iterator would copy each write.
+        for index in writes.indices {
+            let sizes = (writes[index].key.count, writes[index].value.count, writes[index].clock.count)
             if Self.areTooLarge(sizes) { throw Self.tooLargeError(sizes, at: index) }
-            bytes += write.rawBytes
+            bytes += sizes.0 + sizes.1 + sizes.2
         }
         try Self.checkTotalSize(bytes, regionCount: regions.count)
         count = writes.count

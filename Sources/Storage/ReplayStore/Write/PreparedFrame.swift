@@ -138,8 +138,8 @@ package struct PreparedFrame: Sendable {
         return header
     }
 
-    /// An upper bound on the bytes that a write with `rawBytes` takes in a frame before compression.
-    static func contentBytesMax(_ rawBytes: Int) -> Int { rawBytes + 150 }
+    /// An upper bound on the bytes that writes with `rawBytes` in total take in frames before compression.
+    static func contentBytesMax(_ rawBytes: Int, writes: Int = 1) -> Int { rawBytes + 150 * writes }
 
     /// Splits the writes of one append into frames of at most 256 entries and 64 KiB, and encodes them.
     ///
