@@ -57,19 +57,25 @@ extension WriteIdentity {
 extension NewWrite {
     /// Assigns identities to `writes`: the first gets `first`, and each further one gets the next sequence number.
     package static func numbered(_ writes: [Self], from first: WriteIdentity) -> [OutstandingWrite] {
-        writes.enumerated().map { index, write in
-            var numbered = OutstandingWrite(
-                origin: first.origin,
-                incarnation: first.incarnation,
-                sequence: first.sequence + UInt64(index),
-                key: write.key,
-                value: write.value,
-                kind: write.kind,
-                timestamp: write.timestamp,
-                clock: write.clock
-            )
-            numbered.endsAppend = write.endsAppend
-            return numbered
+        writes.indices.map { index in
+            var identity = first
+            identity.sequence += UInt64(index)
+            return writes[index].numbered(identity)
         }
+    }
+
+    package func numbered(_ identity: WriteIdentity) -> OutstandingWrite {
+        var numbered = OutstandingWrite(
+            origin: identity.origin,
+            incarnation: identity.incarnation,
+            sequence: identity.sequence,
+            key: key,
+            value: value,
+            kind: kind,
+            timestamp: timestamp,
+            clock: clock
+        )
+        numbered.endsAppend = endsAppend
+        return numbered
     }
 }

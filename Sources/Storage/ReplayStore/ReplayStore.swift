@@ -373,17 +373,9 @@ package final class ReplayStore: Sendable {
         if !response.wasShared { await groupCommit.yieldIfDue() }
         switch response.outcome {
         case .queued(let receipts): return receipts
-        case .single(let position, let transaction):
-            return [
-                AppendReceipt(
-                    region: regions[0],
-                    positions: position..<(position + 1),
-                    duplicates: [],
-                    dropped: 0,
-                    durability: .synced(transaction: transaction),
-                    events: []
-                )
-            ]
+        case .single(let position, let transaction): return [AppendReceipt(regions[0], only: position, in: transaction)]
+        case .shared(let firsts, let offset, let transaction):
+            return regions.indices.map { AppendReceipt(regions[$0], only: firsts[$0] + offset, in: transaction) }
         case .refused(let error): throw error.at(path)
         }
     }
@@ -474,5 +466,19 @@ extension StoreTransaction {
         core.running.superblockChanged = true
         core.running.changeCount += 1
         FaultPoint.reach(.tablesMake)
+    }
+}
+
+extension AppendReceipt {
+    /// The receipt for a single write that was accepted, and has displaced nothing.
+    fileprivate init(_ region: RegionID, only position: UInt64, in transaction: UInt64) {
+        self.init(
+            region: region,
+            positions: position..<(position + 1),
+            duplicates: [],
+            dropped: 0,
+            durability: .synced(transaction: transaction),
+            events: []
+        )
     }
 }

@@ -245,6 +245,8 @@ extension GroupCommit {
         case queued([AppendReceipt])
         /// The append's only write was queued at `position`; the resumed caller builds the receipt from these values.
         case single(position: UInt64, transaction: UInt64)
+        /// The same for several regions: the write is `offset` positions after the first of its frame in each queue.
+        case shared(firsts: [UInt64], offset: UInt64, transaction: UInt64)
         case refused(HoldfastError)
     }
 

@@ -15,7 +15,7 @@ extension StoreTransaction {
         var queues: [QueueState] = []
         for region in call.regions { queues.append(try queue(region)) }
         return try AppendCall(
-            .known(try assignIdentities(to: new, in: queues, at: call.enqueuedAt)),
+            .known(NewWrite.numbered(new, from: try firstIdentity(for: new.count, in: queues, at: call.enqueuedAt))),
             to: call.regions,
             ifEpoch: call.ifEpoch,
             enqueuedAt: call.enqueuedAt,
@@ -26,12 +26,10 @@ extension StoreTransaction {
         )
     }
 
-    /// Assigns consecutive identities to `writes`, which none of `queues` has accepted before.
-    mutating func assignIdentities(
-        to writes: [NewWrite],
-        in queues: [QueueState],
-        at now: Timestamp
-    ) throws(HoldfastError) -> [OutstandingWrite] {
+    /// The first of `count` consecutive identities, which none of `queues` has accepted before.
+    mutating func firstIdentity(for count: Int, in queues: [QueueState], at now: Timestamp) throws(HoldfastError)
+        -> WriteIdentity
+    {
         // A write has the same identity in every queue, so derive the origin from the oldest of the target queues.
         guard let oldest = queues.min(by: { $0.row.number < $1.row.number }) else {
             preconditionFailure("an append without a region was not refused")
@@ -41,18 +39,13 @@ extension StoreTransaction {
                 AssignedOrigin.queue.origin(in: try copyID(), oldest.row.number)
             }
         oldest.ownOrigin = origin
-        let last = try lastNumber(of: origin, in: queues, before: writes.count)
+        let last = try lastNumber(of: origin, in: queues, before: count)
         // The store cannot tell whether it was rolled back to a snapshot or a copy while it was closed, in which case
         // receivers have seen the next numbers already. So each opening starts at a number that is derived from the
         // time.
         let start = oldest.ownSequenceMin ?? WriteIdentity.firstSequence(at: now)
         oldest.ownSequenceMin = start
-        let first = WriteIdentity(
-            origin: origin,
-            incarnation: last.incarnation,
-            sequence: max(last.sequence + 1, start)
-        )
-        return NewWrite.numbered(writes, from: first)
+        return WriteIdentity(origin: origin, incarnation: last.incarnation, sequence: max(last.sequence + 1, start))
     }
 
     /// The store's UUID, changed so that it differs between copies of the store.
