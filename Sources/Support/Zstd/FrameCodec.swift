@@ -19,12 +19,19 @@ package struct ZstdError: Error, Sendable, Hashable, CustomStringConvertible {
     /// The compression dictionaries that were added, keyed by the number with which blocks refer to them.
     private let dictionaries = Lock<[UInt32: TrainedDictionary]>([:])
 
-    /// The frames that were decompressed last, oldest first.
+    /// The frames that were stored or decompressed last, oldest first.
     ///
-    /// A batch usually ends inside a block, which its acknowledgement and the next read need again. An entry is found
-    /// by its bytes, so it cannot be stale.
-    private let recent = Lock<[(frame: [UInt8], dictionary: UInt32?, content: [UInt8])]>([])
-    private static let (recentFramesMax, recentContentBytesMax) = (4, 64 << 10)
+    /// The replay of each region usually reads a frame right after its append. A batch can also end inside a block,
+    /// which its acknowledgement and the next read need again. An entry is found by its bytes, so it cannot be stale.
+    private let recent = Lock(Recent())
+
+    private struct Recent {
+        static let (framesMax, frameBytesMax, bytesMax) = (16, 64 << 10, 512 << 10)
+
+        var frames: [(frame: [UInt8], dictionary: UInt32?, content: [UInt8])] = []
+        /// The size of their content.
+        var bytes = 0
+    }
 
     private struct Idle {
         var compressors: [UInt] = []
@@ -151,20 +158,28 @@ package struct ZstdError: Error, Sendable, Hashable, CustomStringConvertible {
         guard content.count == count else {
             throw ZstdError(description: "the frame has \(content.count) bytes, but its block \(count)")
         }
-        guard count <= Self.recentContentBytesMax else { return content }
-        let bytes = unsafe frame.withUnsafeBufferPointer { unsafe Array($0) }
-        recent.withLock { recent in
-            if recent.count == Self.recentFramesMax { recent.removeFirst() }
-            recent.append((bytes, dictionary, content))
-        }
+        guard count <= Recent.frameBytesMax else { return content }
+        remember(content, of: unsafe frame.withUnsafeBufferPointer { unsafe Array($0) }, dictionary: dictionary)
         return content
+    }
+
+    /// Keeps the content of a small frame for a while, so that reading it needs no decompression.
+    package func remember(_ content: [UInt8], of frame: [UInt8], dictionary: UInt32?) {
+        guard content.count <= Recent.frameBytesMax else { return }
+        recent.withLock { recent in
+            recent.bytes += content.count
+            while recent.frames.count == Recent.framesMax || recent.bytes > Recent.bytesMax {
+                recent.bytes -= recent.frames.removeFirst().content.count
+            }
+            recent.frames.append((frame, dictionary, content))
+        }
     }
 
     private func recentContent(of frame: Span<UInt8>, dictionary: UInt32?) -> [UInt8]? {
         unsafe frame.withUnsafeBytes { bytes in
             guard let start = bytes.baseAddress else { return nil }
             return recent.withLock { recent in
-                recent.last { entry in
+                recent.frames.last { entry in
                     guard entry.frame.count == bytes.count, entry.dictionary == dictionary else { return false }
                     return unsafe memcmp(entry.frame, start, bytes.count) == 0
                 }?.content

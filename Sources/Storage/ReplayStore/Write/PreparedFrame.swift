@@ -75,6 +75,7 @@ package struct PreparedFrame: Sendable {
         let isTrained = trained.map { $0.count + BlockHeader.dictionarySize < plain?.count ?? content.count } ?? false
         let frame = isTrained ? trained : plain
         dictionary = isTrained ? number : nil
+        if let frame { codec.remember(content, of: frame, dictionary: dictionary) }
         self.frame = LogFrame(
             isCompressed: frame != nil,
             contentLength: content.count,
