@@ -332,7 +332,9 @@ extension GroupCommit {
         mutating func transactionFinished(_ next: Transactor.BatchingHints) {
             isRunning = false
             canRunInline = next.canRunInline
-            expectedRequests = max(1, next.expectedCallers)
+            // Requests that have missed this transaction must not stand in for its callers, or the two groups would
+            // keep taking turns.
+            expectedRequests = next.expectedCallers > 1 ? next.expectedCallers + next.lateRequests : 1
             lingerDeadline = next.lingerDeadline
             countAtLastPoll = -1
         }
@@ -352,8 +354,8 @@ extension GroupCommit {
         ///
         /// Callers that have just been resumed usually submit again at once. Starting the next transaction immediately
         /// would leave most of them out and keep batches small, so the writer thread polls until all of them have
-        /// arrived. It stops waiting as soon as one poll finds no new request, or after twice the duration of the last
-        /// commit. A lone caller is never delayed.
+        /// joined the requests that were already staged. It stops waiting as soon as one poll finds no new request, or
+        /// after twice the duration of the last commit. A lone caller is never delayed.
         mutating func nextWriterStep() -> Step {
             isSleeping = true
             isPolling = false
