@@ -4,8 +4,8 @@
 /// members, timers would take most of the processor time.
 package enum SharedTimer {
     private struct Sleepers {
-        /// The sleeping tasks by their numbers, for each tick that has a timer.
-        var byTick: [Int64: [UInt64: CheckedContinuation<Void, any Error>]] = [:]
+        /// The actions of the alarms by their numbers, for each tick that has a timer.
+        var byTick: [Int64: [UInt64: Alarm.Action]] = [:]
         var lastNumber: UInt64 = 0
     }
 
@@ -22,39 +22,50 @@ package enum SharedTimer {
     }
 
     package static func sleep(milliseconds: Int64) async throws {
-        guard let tick = tick(after: milliseconds, from: System.elapsedMilliseconds) else {
-            return try await System.sleep(milliseconds: milliseconds)
-        }
-        let number = sleepers.withLock { sleepers in
-            sleepers.lastNumber += 1
-            return sleepers.lastNumber
-        }
+        guard let alarm = Alarm(after: milliseconds) else { return try await System.sleep(milliseconds: milliseconds) }
         try await withTaskCancellationHandler {
-            try await withCheckedThrowingContinuation { add($0, number: number, to: tick) }
+            try await withCheckedThrowingContinuation { (sleeper: CheckedContinuation<Void, any Error>) in
+                alarm.set { isDue in isDue ? sleeper.resume() : sleeper.resume(throwing: CancellationError()) }
+                // The cancellation handler may have run already, and found no action.
+                if Task.isCancelled { alarm.cancel() }
+            }
         } onCancel: {
-            sleepers.withLock { $0.byTick[tick]?.removeValue(forKey: number) }?.resume(
-                throwing: CancellationError()
-            )
+            alarm.cancel()
         }
     }
 
-    private static func add(_ sleeper: CheckedContinuation<Void, any Error>, number: UInt64, to tick: Int64) {
-        let (isCancelled, needsTimer) = sleepers.withLock { sleepers in
-            // The cancellation handler has then run already, and found no sleeper.
-            guard !Task.isCancelled else { return (true, false) }
-            let needsTimer = sleepers.byTick[tick] == nil
-            sleepers.byTick[tick, default: [:]][number] = sleeper
-            return (false, needsTimer)
-        }
-        if isCancelled { sleeper.resume(throwing: CancellationError()) }
-        guard needsTimer else { return }
-        Task.detached {
-            // Nothing cancels this task.
-            try? await System.sleep(milliseconds: tick - System.elapsedMilliseconds)
-            for sleeper in (sleepers.withLock { $0.byTick.removeValue(forKey: tick) } ?? [:]).values {
-                sleeper.resume()
+    /// Calls a function at a tick, which needs no task of its own.
+    package struct Alarm: Sendable {
+        /// Is called once: with true at the tick, or with false if the alarm is cancelled first.
+        package typealias Action = @Sendable (_ isDue: Bool) -> Void
+
+        private let tick: Int64
+        private let number: UInt64
+
+        /// Returns nil if the time is too short or too long to be rounded to a tick.
+        package init?(after milliseconds: Int64) {
+            guard let tick = SharedTimer.tick(after: milliseconds, from: System.elapsedMilliseconds) else { return nil }
+            self.tick = tick
+            number = sleepers.withLock { sleepers in
+                sleepers.lastNumber += 1
+                return sleepers.lastNumber
             }
         }
+
+        package func set(_ action: @escaping Action) {
+            let needsTimer = sleepers.withLock { sleepers in
+                defer { sleepers.byTick[tick, default: [:]][number] = action }
+                return sleepers.byTick[tick] == nil
+            }
+            guard needsTimer else { return }
+            Task.detached { [tick] in
+                // Nothing cancels this task.
+                try? await System.sleep(milliseconds: tick - System.elapsedMilliseconds)
+                for action in (sleepers.withLock { $0.byTick.removeValue(forKey: tick) } ?? [:]).values { action(true) }
+            }
+        }
+
+        package func cancel() { sleepers.withLock { $0.byTick[tick]?.removeValue(forKey: number) }?(false) }
     }
 }
 

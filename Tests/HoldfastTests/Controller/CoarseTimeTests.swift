@@ -26,4 +26,13 @@ import Testing
             if number % 2 == 1 { try await sleep.value }
         }
     }
+
+    @Test("a timeout expires unless it is cancelled, whether it shares the timer or not", arguments: [400, 1000])
+    func timeout(milliseconds: Int64) async {
+        let (expiries, expired) = AsyncStream<String>.makeStream()
+        UnlikelyTimeout(milliseconds: milliseconds, by: SystemTime()) { expired.yield("cancelled") }.cancel()
+        let later = UnlikelyTimeout(milliseconds: milliseconds + 100, by: SystemTime()) { expired.yield("kept") }
+        #expect(await expiries.first { _ in true } == "kept")
+        later.cancel()
+    }
 }

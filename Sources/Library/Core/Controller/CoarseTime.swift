@@ -6,14 +6,6 @@ extension TimeSource {
     /// Never use it for the deadline of a lease or of a proposal. Only the system's clock is rounded, so a test's clock
     /// stays exact.
     package var coarse: any TimeSource { self is SystemTime ? CoarseTime() : self }
-
-    /// Sleeps for exactly this long, but needs no timer of its own if the task is cancelled well before the end.
-    package func sleepUntilUnlikelyTimeout(milliseconds: Int64) async throws {
-        guard self is SystemTime else { return try await sleep(milliseconds: milliseconds) }
-        let end = elapsedMilliseconds + milliseconds
-        try await coarse.sleep(milliseconds: milliseconds - SharedTimer.tickMilliseconds)
-        try await sleep(milliseconds: end - elapsedMilliseconds)
-    }
 }
 
 /// The system's clock, with sleeps that end at the nearest tick of the `SharedTimer`.

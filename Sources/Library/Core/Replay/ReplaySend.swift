@@ -48,6 +48,15 @@ struct ReplaySend: Sendable {
     let stop: QueueSignal
     let graceMilliseconds: Int64
     let watchdog: SendWatchdog
+    /// The functions that cancel the running sends; nil once the grace period of a shutdown has ended.
+    private let running = Lock<[ObjectIdentifier: @Sendable (Cause) -> Void]?>([:])
+
+    /// Waits for a shutdown, and cancels the sends that outlast its grace period.
+    func enforceGracePeriod() async {
+        await stop.wait(for: nil, after: 0)
+        guard !Task.isCancelled, (try? await time.sleep(milliseconds: graceMilliseconds)) != nil else { return }
+        for cancel in (running.withLock { $0.take() } ?? [:]).values { cancel(.shutdown) }
+    }
 
     /// Runs `body`, and cancels it after the timeout, after the grace period of a shutdown, or when `interruption`
     /// returns.
@@ -69,20 +78,13 @@ struct ReplaySend: Sendable {
             // The caller's cancellation reaches its child task by itself.
             if cause != .caller { send.cancel() }
         }
-        // The timers are not child tasks, because waiting for those would move the replay to another thread for each
-        // batch, which takes half as long as reading and acknowledging it.
-        let timers = Task.immediate {
-            await withDiscardingTaskGroup { group in
-                group.addImmediateTask { if await sleep(timeout) { cancel(for: .timeout) } }
-                group.addImmediateTask {
-                    await stop.wait(for: nil, after: 0)
-                    if !Task.isCancelled, await sleep(graceMilliseconds) { cancel(for: .shutdown) }
-                }
-                guard let interruption else { return }
-                group.addTask {
-                    await interruption()
-                    if !Task.isCancelled { cancel(for: .interruption) }
-                }
+        if running.withLock({ $0?[ObjectIdentifier(send)] = cancel }) == nil { cancel(for: .shutdown) }
+        let timer = UnlikelyTimeout(milliseconds: timeout, by: time) { cancel(for: .timeout) }
+        // This is not a child task, because waiting for one would move the replay to another thread for each batch.
+        let interrupter = interruption.map { interruption in
+            Task.immediate {
+                await interruption()
+                if !Task.isCancelled { cancel(for: .interruption) }
             }
         }
         let error = await withTaskCancellationHandler {
@@ -94,7 +96,9 @@ struct ReplaySend: Sendable {
             state.hasEnded = true
             return state
         }
-        timers.cancel()
+        running.withLock { $0?[ObjectIdentifier(send)] = nil }
+        timer.cancel()
+        interrupter?.cancel()
         alarm?.cancel()
         await alarm?.value
         // If the send was cancelled, its error comes from that and not from the region.
@@ -113,11 +117,6 @@ struct ReplaySend: Sendable {
         if let declined = error as? BatchDeclined { return .declined(declined) }
         if let misdirected = error as? ReplayMisdirected { return .misdirected(SendFailure(misdirected)) }
         return .refused(SendFailure(error))
-    }
-
-    /// Sleeps; returns false if the task was cancelled first.
-    private func sleep(_ milliseconds: Int64) async -> Bool {
-        (try? await time.sleepUntilUnlikelyTimeout(milliseconds: milliseconds)) != nil
     }
 }
 
