@@ -18,10 +18,10 @@ public struct FailoverEvent: Sendable, Hashable {
         ///
         /// `pending` has the queued writes and the dead letters that the region had not received by then.
         case promoted(replaced: RegionID, epoch: UInt64, pending: QueueSummary)
-        /// The region's queue was emptied by acknowledgements, or a drain removed entries.
+        /// A replay has delivered the region's backlog, another consumer has emptied its queue, or a drain has removed
+        /// entries.
         ///
-        /// `entries` is the number of entries that were acknowledged since the queue was last empty, or that the drain
-        /// removed.
+        /// `entries` is the number of those entries. A replay that keeps up with the appends records no such event.
         case replayed(entries: UInt64)
         /// The region is a healthy secondary again; `forced` is true if the readmission needed `force`.
         case readmitted(forced: Bool)

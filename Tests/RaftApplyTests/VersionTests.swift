@@ -132,6 +132,21 @@ import Testing
         await replicas.stopAll()
     }
 
+    @Test("before the raise, a replay that keeps up acknowledges with the earlier command") func routine() async throws
+    {
+        let replicas = try await upgradedReplicas(from: versionMin, beside: versionMin)
+        let queue = try await KeyedQueue(ReplicatedController(replicas.replicas[0]).target, .halt) {}
+        let batches = try await queue.deliver(until: {
+            let statistics = try await queue.statistics()
+            guard statistics.entries == 0 else { return false }
+            if statistics.nextPosition <= 4 { try await queue.append(["a"]) }
+            return statistics.nextPosition > 4
+        })
+        #expect(batches == [[1], [2], [3], [4]] && versions(replicas) == [versionMin])
+        #expect(try await replicas.haveOneState)
+        await replicas.stopAll()
+    }
+
     @Test("an operator can pass over an absent member, but not over a running one") func request() async throws {
         let replicas = try await upgradedReplicas(from: versionMin, beside: versionMin)
         let controller = ReplicatedController(replicas.replicas[0])

@@ -28,6 +28,7 @@ struct ReplicatedQueues: StoreQueues {
         -> FailoverOutcome
     {
         if case .configure = command.parts.0 { try await replica.raiseVersionIfUnconfigured(session) }
+        if command.needsFlush(by: requester) { await consumers.acknowledgements.flushAll() }
         let outcome = try await session.execute(command)
         replica.primaryChanges.record(outcome, by: requester)
         if case .client = requester, case .promotion(let promotion) = outcome { promoted?(promotion) }

@@ -398,12 +398,13 @@ package final class ReplayStore: Sendable {
     /// `puts` gives an upper bound, in bytes, for each large value that `body` stores. On a full disk, a transaction
     /// with such values is rejected like an append, which keeps the reserved disk space for transactions that only
     /// remove data. Set `isShort` if the transaction takes no longer than a small append, so that it may run on the
-    /// caller's thread.
+    /// caller's thread. Set `isOccasional` if the caller will not submit another transaction at once.
     ///
     /// - Returns: The result of `body`, once the transaction is durable.
     package func transact<Value: Sendable>(
         adding puts: [Int] = [],
         isShort: Bool = false,
+        isOccasional: Bool = false,
         _ body: @escaping @Sendable (inout StoreTransaction) throws(HoldfastError) -> Value
     ) async throws(HoldfastError) -> Value {
         try checkProcess()
@@ -411,6 +412,7 @@ package final class ReplayStore: Sendable {
         let failure = await withCheckedContinuation { (waiting: CheckedContinuation<HoldfastError?, Never>) in
             let control = GroupCommit.Control(
                 valueSizes: puts,
+                isOccasional: isOccasional,
                 run: { transaction in
                     let before = transaction.core.running.changeCount
                     do throws(HoldfastError) {

@@ -247,12 +247,15 @@ extension FailoverCommand {
     /// From this version on, an acknowledgement can park entries, a transaction can complete an ``OrderCheck``, a discard
     /// does not hide a new dead letter, and a retry under `parkKey` may exceed the limits.
     package static let parkingVersion: UInt32 = 13
+    /// From this version on, a replay that keeps up with the appends records no `replayed` events.
+    private static let routineVersion: UInt32 = 13
 
     /// The oldest command version whose members can all decode this command.
     package var requiredVersion: UInt32 {
         switch parts.command {
         case .retryChecked, .recordOvertaking: Self.parkingVersion
         case .acknowledge(_, _, let batch?, _) where !batch.heldBack.isEmpty: Self.parkingVersion
+        case .acknowledge(_, _, let batch?, _) where batch.isRoutine: Self.routineVersion
         case .appendRequeued(_, _, let requeue) where !requeue.checks.isEmpty: Self.parkingVersion
         default: 0
         }

@@ -290,6 +290,8 @@ package final class ControlSession: Sendable {
             guard claims[region]?.interrupts != interrupts else { return }
             claims[region] = try target.consumers.claimForClient(region, interrupts: interrupts, target.signal)
         }
+        // Otherwise the client would drain entries that the region has already received.
+        if interrupts { await target.consumers.acknowledgements.flush(region) }
         let deadline = Deadline(after: wait, on: target.source.polling)
         while true {
             let version = target.signal.version(of: region)

@@ -63,6 +63,7 @@ extension SentBatch {
         [
             "queue": queue, "entries": entries, "goneBefore": goneBefore, "resyncs": report?.resyncs,
             "confirmed": report?.confirmed?.text, "address": report?.address, "heldBackAt": report?.heldBackAt,
+            "routine": isRoutine ? true : nil,
         ]
     }
 
@@ -79,6 +80,7 @@ extension SentBatch {
             address: try members.optional("address"),
             heldBackAt: try members.optional("heldBackAt")
         )
+        isRoutine = try members.optional("routine") == true
     }
 }
 

@@ -239,18 +239,20 @@ extension RegionFailoverController {
     func commit(_ command: FailoverCommand, adding puts: [Int] = [], by requester: Requester = .call)
         async throws(HoldfastError) -> FailoverOutcome
     {
+        if command.needsFlush(by: requester) { await consumers.acknowledgements.flushAll() }
         let clock = clock
-        // A change of threads would take longer than the acknowledgement of an ordinary batch.
-        let isShort =
-            if case .acknowledge(_, _, let batch?, _) = command { (1...1024).contains(batch.entries) } else { false }
+        let batch: SentBatch? = if case .acknowledge(_, _, let batch, _) = command { batch } else { nil }
+        // A change of threads would take longer than the acknowledgement of an ordinary batch. Removing the batches
+        // that were delivered before it takes less time than the replay has just spent on reading them.
+        let isShort = (1...1024).contains(batch?.entries ?? 0)
         let outcome =
             if !puts.isEmpty, command.parksEntries {
                 try await store.transact(parking: puts) { (transaction) throws(HoldfastError) in
                     try command.execute(in: &transaction, now: clock.now)
                 }
             } else {
-                try await store.transact(adding: puts, isShort: isShort) { (transaction) throws(HoldfastError) in
-                    try command.execute(in: &transaction, now: clock.now)
+                try await store.transact(adding: puts, isShort: isShort, isOccasional: batch?.isRoutine == true) {
+                    (transaction) throws(HoldfastError) in try command.execute(in: &transaction, now: clock.now)
                 }
             }
         if primaryChanges.record(outcome, by: requester) { leases.promotions.wakeAll() }

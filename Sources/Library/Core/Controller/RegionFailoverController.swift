@@ -157,6 +157,7 @@ public final class RegionFailoverController: Sendable, LeaseIssuer {
     /// been silent up to now. Closing a closed controller does nothing.
     public func close() async {
         await server.withLock { $0 }?.close()
+        await consumers.acknowledgements.prepareToClose()
         // Commit once more to store how long each region has been silent. Ignore an error, which loses only the silence
         // since the last commit.
         try? await store.transact { (transaction) throws(HoldfastError) in transaction.forceCommit() }

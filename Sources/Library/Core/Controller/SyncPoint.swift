@@ -73,6 +73,8 @@ extension ControlTarget {
 
     func wait(for point: SyncPoint, atMost milliseconds: Int64?) async throws(HoldfastError) -> SyncOutcome {
         let started = source.elapsedMilliseconds
+        consumers.acknowledgements.beginWaiting(for: point.region)
+        defer { consumers.acknowledgements.endWaiting(for: point.region) }
         while true {
             let version = signal.version(of: point.region)
             // The read fails if the store is unusable. Such a store does not change, and would never wake this task.

@@ -13,6 +13,7 @@ package final class ConsumerRegistry: Sendable {
     private let failures = Lock<[RegionID: [FailedSend.Reason: UInt64]]>([:])
     fileprivate let uses = Lock<Set<Use>>([])
 
+    package let acknowledgements = PendingAcknowledgements()
     /// Connects the replays for the comparison of rows.
     let samples = SampleExchange()
 

@@ -17,8 +17,8 @@ extension ReplayLoop {
 
     /// Applies the policy to the entries of `head` that follow a dead letter, and returns whether the rest can be sent.
     ///
-    /// `isPipelined`: Whether earlier batches are in flight, in which case nothing is committed here.
-    func respectDeadLetters(in head: inout ReplayStore.Head, isPipelined: Bool = false) async throws(HoldfastError)
+    /// `isAtHead`: Whether all earlier batches are acknowledged; if not, nothing is committed here.
+    func respectDeadLetters(in head: inout ReplayStore.Head, isAtHead: Bool = true) async throws(HoldfastError)
         -> Bool
     {
         // Every region applies every entry of a write-ahead log.
@@ -26,21 +26,21 @@ extension ReplayLoop {
         guard snapshot.row.counters.dead > 0 else {
             parked = nil
             // An entry that was parked since the snapshot has left a gap.
-            let start = isPipelined ? head.entries.firstPosition : snapshot.row.headPosition
+            let start = isAtHead ? snapshot.row.headPosition : head.entries.firstPosition
             guard start + UInt64(head.entries.count) <= head.entries.lastPosition else { return true }
             return try await replay.snapshot().row.counters.dead == 0
         }
         guard snapshot.settings.exhaustion.holdsBackKeys else {
-            return try await recordOvertaking(by: head, isPipelined: isPipelined)
+            return try await recordOvertaking(by: head, isAtHead: isAtHead)
         }
         // The keys are read after the entries, or a retried write could be taken for a follower of itself.
         let keys = try await refreshParkedKeys()
-        // A batch in flight may have left out a write of a key that has been released since.
-        guard !isPipelined || keys.hasSameRemovals(as: snapshot.row) else { return false }
+        // An earlier batch may have left out a write of a key that has been released since.
+        guard isAtHead || keys.hasSameRemovals(as: snapshot.row) else { return false }
         let followers = keys.followers(in: head.entries)
         guard !followers.isEmpty else { return true }
         guard !followers.contains(head.entries.firstPosition) else {
-            if !isPipelined { try await parkFollowersAtHead() }
+            if isAtHead { try await parkFollowersAtHead() }
             return false
         }
         if try await isBisecting ? true : excessOfDeadLetters() != nil {
@@ -54,12 +54,12 @@ extension ReplayLoop {
     /// Returns whether the store knows of every dead letter that these entries overtake; if not, it tells the store.
     ///
     /// The acknowledgement would be too late: the region can apply a batch whose response is lost.
-    private func recordOvertaking(by head: ReplayStore.Head, isPipelined: Bool) async throws(HoldfastError) -> Bool {
+    private func recordOvertaking(by head: ReplayStore.Head, isAtHead: Bool) async throws(HoldfastError) -> Bool {
         await refreshParkedKeysIfPossible()
         guard let parked, let last = parked.lastOvertaking(in: head.entries),
             deliveries.overtakenThrough ?? 0 < min(last, parked.lastPosition + 1)
         else { return true }
-        guard !isPipelined else { return false }
+        guard isAtHead else { return false }
         do throws(HoldfastError) {
             let place = FailoverCommand.QueuePlace(queue: head.queue, position: snapshot.row.headPosition)
             try await queues.commit(.recordOvertaking(region, through: last, ifHead: place))

@@ -19,28 +19,20 @@ extension ReplayLoop {
         }
     }
 
-    /// Fails the first of a pipeline's delivered batches that owes a receipt, and returns those before it.
+    /// Returns whether a batch counts as delivered; if it lacks a receipt that it owes, its outcome becomes a failure.
     ///
-    /// The sink knows only of the receipts that were stored when its batch was read. Nor could it go by the responses
+    /// The sink knows only of the receipts that had arrived when its batch was read. Nor could it go by the responses
     /// that it has seen, because a proxy's can overtake the receiver's response to an earlier batch.
-    func checkReceipts(of delivered: [SendWindow.Flight]) -> [SendWindow.Flight] {
-        guard snapshot.settings.receipts == .auto else { return delivered }
-        for (index, flight) in delivered.enumerated() {
-            guard let hasReceipt = flight.batch.response?.withLock({ $0.hasReceipt }) else { continue }
-            if deliveries.receipts == nil {
-                if hasReceipt { deliveries.recordReceipt(now: queues.now) }
-            } else if !hasReceipt {
-                var batch = flight.batch
-                batch.deliveries = deliveries
-                let outcome = ReplaySend.Outcome.unavailable(
-                    RegionUnavailable("The region answered 2xx", withoutReceiptFor: batch)
-                )
-                flight.result.attempt.withLock { $0?.outcome = outcome }
-                replay.record(outcome, of: batch)
-                return Array(delivered.prefix(index))
-            }
-        }
-        return delivered
+    func checkReceipt(of flight: SendWindow.Flight) -> Bool {
+        guard snapshot.settings.receipts == .auto, deliveries.receipts != nil,
+            flight.batch.response?.withLock({ $0.hasReceipt }) == false
+        else { return true }
+        var batch = flight.batch
+        batch.deliveries = deliveries
+        let error = RegionUnavailable("The region answered 2xx", withoutReceiptFor: batch)
+        flight.result.attempt.withLock { $0?.outcome = .unavailable(error) }
+        replay.record(.unavailable(error), of: batch)
+        return false
     }
 
     /// Stores what batches and probes have found out.

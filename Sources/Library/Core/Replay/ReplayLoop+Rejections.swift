@@ -18,7 +18,8 @@ extension ReplayLoop {
     ///
     /// After the last attempt, it pauses the replay or parks the entry, as the settings say.
     func handleRejection(of batch: ReplayBatch, reason: SendFailure) async throws(HoldfastError) {
-        let counted = snapshot.row.attempts + 1
+        // The snapshot can be older than the acknowledgement of the previous batch.
+        let counted = (batch.first == snapshot.row.headPosition ? snapshot.row.attempts : 0) + 1
         // The count of attempts is stored after every rejection anyway.
         if snapshot.settings.attemptsMax == nil || batch.entries.count == 1 {
             let isFirst = deliveries.failure?.position != batch.first

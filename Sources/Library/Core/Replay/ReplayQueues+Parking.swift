@@ -17,8 +17,9 @@ extension ReplayQueues {
         do throws(HoldfastError) {
             return try await acknowledge(through: batch.through, adding: batch.heldBack.map(\.deadRowBytesMax))
         } catch {
-            guard !sent.heldBack.isEmpty, [.full, .unknownCommand].contains(error.code) else { throw error }
+            guard error.code == .unknownCommand || error.code == .full && !sent.heldBack.isEmpty else { throw error }
         }
+        sent.isRoutine = false
         // On a full disk, each acknowledgement makes room for the next dead letters. These separate commands also work
         // while an upgrade is incomplete.
         var rest = batch.heldBack[...]

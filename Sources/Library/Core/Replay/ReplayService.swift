@@ -10,7 +10,8 @@ public import ServiceLifecycle
 ///
 /// Any error counts as an attempt towards ``ReplaySettings/attemptsMax``, except ``RegionUnavailable`` and
 /// ``ReplayMisdirected``, for which the entries are not at fault. The sink must end soon after its task is cancelled.
-/// It must not block its thread, because the timeout runs on the same thread pool.
+/// It must not block its thread, because the timeout runs on the same thread pool. The acknowledgement of earlier
+/// batches also waits until the sink suspends or returns.
 /// To keep the order of the entries, the next send to the region begins only after this one has ended. A sink that
 /// ignores its cancellation is reported in ``ReplayStatus/lastError``, in the health report and in the log.
 ///
@@ -119,7 +120,8 @@ public struct ReplayStatus: Sendable, Hashable {
 /// A closure sink gets one batch at a time. With `HTTPSink`, batches grow while there is a backlog, and several are
 /// pipelined if the receiver preserves their order. See `Documentation/Receivers.md`.
 ///
-/// A batch is acknowledged when its sink returns, and counts as a heartbeat of the region. A send that fails or times
+/// A batch whose sink has returned counts as a heartbeat of the region. It is acknowledged at once, or under load within
+/// 20 ms, together with the following ones. Under load, small batches are also 2 ms apart. A send that fails or times
 /// out is retried with exponential backoff and full jitter. A heartbeat of the region ends the backoff, and so does
 /// ``retryNow(_:)``. The service also probes each ``ReplayTarget`` several times per `suspectAfterMilliseconds`. A
 /// successful probe counts as a heartbeat, so such a region need not send heartbeats itself.

@@ -226,6 +226,7 @@ public final class RaftPlug: Sendable {
     ///
     /// Later calls to a controller throw `closed`.
     public func close() async {
+        await replica.consumers.acknowledgements.prepareToClose()
         running.cancel()
         await running.value
         await engine.storeKnownMembers()

@@ -257,6 +257,8 @@ extension GroupCommit {
         /// Empty for an operation that only deletes data or changes a few small rows.
         var valueSizes: [Int] = []
         var forcesCheckpoint = false
+        /// Whether the caller will not submit again at once, so that the next transaction should not wait for it.
+        var isOccasional = false
         /// Performs the operation in the transaction.
         ///
         /// If it returns an error without having changed anything, only its caller fails and the transaction continues.

@@ -60,6 +60,13 @@ extension StoreView {
 
     /// The first position of the block that holds `position`; `position` itself if no block can hold it.
     private func block(containing position: UInt64, of queue: UInt32) throws(HoldfastError) -> UInt64 {
+        // A batch usually ends with a block, which saves scanning the keys of up to 256 earlier ones.
+        var next: UInt64?
+        try forEachBlockPosition(of: queue, from: position) { first in
+            next = first
+            return false
+        }
+        if next == position { return position }
         var found = position
         try forEachBlockPosition(of: queue, from: position - min(position, UInt64(FrameContent.entriesMax))) { first in
             if first <= position { found = first }

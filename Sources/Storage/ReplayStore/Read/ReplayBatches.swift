@@ -37,6 +37,8 @@ public struct ReplayBatch: Sendable {
     package var heldBackAt: UInt64?
     /// The entries that the acknowledgement parks instead; see ``SentBatch/heldBack``.
     package var heldBack: [QueueEntry]
+    /// See ``SentBatch/isRoutine``.
+    package var isRoutine = false
     /// The number of entries that the limits have allowed, before the batch was cut at the end of an append.
     package let allowedCount: Int
     /// What the transport has learned from the response; nil unless a replay sends the batch.
@@ -110,7 +112,13 @@ public struct ReplayBatch: Sendable {
     package var sent: SentBatch {
         var sent = SentBatch(queue: queue, entries: UInt32(clamping: entries.count), goneBefore: gone)
         for entry in heldBack { sent.heldBack.extend(by: entry.position) }
-        sent.report = response?.withLock { response in
+        (sent.report, sent.isRoutine) = (report, isRoutine && heldBack.isEmpty)
+        return sent
+    }
+
+    /// What the response has shown; nil unless a replay has sent the batch.
+    package var report: DeliveryReport? {
+        response?.withLock { response in
             DeliveryReport(
                 confirmed: response.hasReceipt == false ? nil : entries.lastIdentity,
                 resyncs: deliveries.resyncs,
@@ -119,7 +127,6 @@ public struct ReplayBatch: Sendable {
                 heldBackAt: heldBackAt
             )
         }
-        return sent
     }
 }
 

@@ -142,14 +142,12 @@ extension ReplayStore {
         sent.beginRead()
         defer { sent.endRead(last) }
         while true {
-            let head: Head
-            if let position {
-                head = try await read { [codec] (view) throws(HoldfastError) in
-                    try view.head(of: region, from: position, entriesMax: entriesMax, bytesMax: bytesMax, codec)
-                }
-            } else {
-                head = try await readUntilDamage(region, entriesMax: entriesMax, bytesMax: bytesMax)
-            }
+            let head = try await readUntilDamage(
+                region,
+                from: position ?? 0,
+                entriesMax: entriesMax,
+                bytesMax: bytesMax
+            )
             if !head.entries.isEmpty { last = (head.queue, head.entries.lastPosition) }
             guard position == nil, head.entries.isEmpty, head.isDamaged else { return head }
             // Run a write transaction that quarantines the damaged block. A replica never quarantines blocks, so on a
@@ -175,34 +173,39 @@ extension ReplayStore {
     /// The maximum number of entries for a read that runs on the caller's thread.
     private static let shortEntriesMax = 1024
 
-    /// Reads entries from the head of a queue, and stops at the first damaged block instead of skipping it.
-    func readUntilDamage(_ region: RegionID, entriesMax: Int, bytesMax: Int) async throws(HoldfastError) -> Head {
+    /// Reads entries from the head of a queue or from a later position, and stops at the first damaged block.
+    func readUntilDamage(_ region: RegionID, from position: UInt64 = 0, entriesMax: Int, bytesMax: Int)
+        async throws(HoldfastError) -> Head
+    {
         let codec = codec
         guard entriesMax <= Self.shortEntriesMax else {
             return try await read { (view) throws(HoldfastError) in
-                try view.head(of: region, entriesMax: entriesMax, bytesMax: bytesMax, codec)
+                try view.head(of: region, from: position, entriesMax: entriesMax, bytesMax: bytesMax, codec)
             }
         }
-        if let head = try readPrefetched(region, entriesMax: entriesMax, bytesMax: bytesMax) { return head }
+        if let head = try readPrefetched(region, from: position, entriesMax: entriesMax, bytesMax: bytesMax) {
+            return head
+        }
         let isFirst = prefetched.withLock { $0[region] == nil }
         let (head, loaded) = try await read { (view) throws(HoldfastError) in
-            let head = try view.head(of: region, entriesMax: entriesMax, bytesMax: bytesMax, codec)
+            let head = try view.head(of: region, from: position, entriesMax: entriesMax, bytesMax: bytesMax, codec)
             return (head, PrefetchedBlocks(view, head.queue, behind: head.entries.lastPosition, isFirst: isFirst))
         }
         self.prefetched.withLock { $0[region] = loaded }
         return head
     }
 
-    /// Reads the head of a queue on the calling thread; nil unless all the required blocks are in memory.
+    /// Reads entries on the calling thread; nil unless all the required blocks are in memory.
     func readPrefetched(
         _ region: RegionID,
+        from position: UInt64 = 0,
         entriesMax: Int,
         bytesMax: Int,
         at nanoseconds: UInt64 = System.monotonicNanoseconds
     ) throws(HoldfastError) -> Head? {
         guard let loaded = prefetched.withLock({ $0[region] }), loaded.isValid(at: nanoseconds) else { return nil }
         let head = try readInline { (view) throws(HoldfastError) in
-            try view.head(of: region, entriesMax: entriesMax, bytesMax: bytesMax, codec, loaded: loaded)
+            try view.head(of: region, from: position, entriesMax: entriesMax, bytesMax: bytesMax, codec, loaded: loaded)
         }
         return head.isLoaded ? head : nil
     }

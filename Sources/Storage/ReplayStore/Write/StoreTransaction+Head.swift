@@ -36,6 +36,10 @@ package struct SentBatch: Sendable, Hashable {
     ///
     /// The acknowledgement makes dead letters of them, which leaves no gaps in the queue.
     package var heldBack: [ClosedRange<UInt64>] = []
+    /// Whether a replay has delivered the entries as they arrived, so that they count towards no `replayed` event.
+    ///
+    /// Such a replay empties its queue all the time, and the events would push all others out of the history.
+    package var isRoutine = false
 
     package init(queue: UInt32, entries: UInt32, goneBefore: UInt64) {
         self.queue = queue
@@ -84,7 +88,7 @@ extension StoreTransaction {
             try recordDelivery(through: position, from: queue, before: before, batch?.report, now: now)
         }
         if acknowledged > 0 {
-            if reportsReplay { queue.row.acknowledgedSinceEmpty &+= acknowledged }
+            if reportsReplay, batch?.isRoutine != true { queue.row.acknowledgedSinceEmpty &+= acknowledged }
             markDirty(queue)
             events += try recordReplayedIfEmpty(queue, now: now)
             queue.tally.acknowledged += acknowledged

@@ -55,6 +55,8 @@ extension Recorder {
         var (batch, settings) = (SentBatch(queue: head.queue, entries: 2, goneBefore: 0), ReplaySettings())
         batch.report = DeliveryReport(confirmed: writes[2].identity, resyncs: 0, address: 7, heldBackAt: 0)
         try await run(.acknowledge("eu", through: head.position + 1, batch: batch, ifEpoch: nil))
+        batch.isRoutine = true
+        try await run(.acknowledge("eu", through: head.position + 3, batch: batch, ifEpoch: nil))
         for resyncs in 0...9 as ClosedRange<UInt32> { try await run(.recordMissingWrite("eu", resyncs: resyncs)) }
         try await run(.clearResync("eu"))
         for receipts in ReplaySettings.Receipts.allCases.reversed() {

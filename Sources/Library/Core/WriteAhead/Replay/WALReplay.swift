@@ -45,7 +45,6 @@ struct WALReplay {
     {
         guard let state = try view.wal() else { return }
         snapshot.log = Log(state: state)
-        snapshot.allowsPipelining = false
         // Every database must apply every entry of a write-ahead log, so none may become a dead letter.
         (snapshot.settings.attemptsMax, snapshot.settings.exhaustion) = (nil, .halt)
         // The attempts make a region count as stuck. A 500 from a proxy, or from the timeout of an HTTP server, does not
@@ -99,12 +98,13 @@ struct WALReplay {
         samples.record(response.withLock { $0 }, from: region, for: check)
         guard case .delivered = attempt.outcome, let response = response.withLock({ $0 }) else {
             noteBlockage(afterFailed: attempt, wal)
-            return try await loop.handleOutcome(of: attempt, batch: batch)
+            return try await loop.handleFailure(of: attempt, batch: batch)
         }
         let through = FailoverCommand.QueuePlace(queue: batch.queue, position: batch.through)
         try await reportResponse(response, through: through, wal: wal, snapshot: loop.snapshot)
         guard response.matchesLog else { return loop.wait.begin(Self.probeMilliseconds, for: nil, at: elapsed) }
         await loop.recordDelivery(batch, attempt)
+        replay.clearStoreError()
         loop.updateThroughput(of: batch.entries.count, sentAt: attempt.started)
     }
 
