@@ -230,6 +230,36 @@ final class HoldfastContestant: Contestant {
         return try await Cost.of(count) { try await ServiceRate.deliverByService(controller, to: Self.region) }
     }
 
+    /// Appends the records as new writes for two regions, to a store in `directory` that is removed afterwards.
+    func fanOut(_ records: Records, tasks: Int, batch: Int, at directory: String) async throws -> Cost {
+        defer { try? FileManager.default.removeItem(atPath: directory) }
+        var options = options
+        options.mapSizeBytes = 1 << 30
+        let regions: [RegionID] = [Self.region, "ap-south-1"]
+        let configuration = FailoverConfiguration(local: Records.origin, regions: [Records.origin] + regions)
+        let controller = try await RegionFailoverController.create(
+            at: directory,
+            configuration: configuration,
+            options: options
+        )
+        // The first transactions of a store also create its journal.
+        for _ in 0..<20 { try await controller.append(new: records.newWrites(0..<1), to: regions) }
+        let calls = (0..<records.count).parts(of: batch).map(records.newWrites)
+        let cost = try await Cost.of(records.count) {
+            try await withThrowingDiscardingTaskGroup { group in
+                for task in 0..<tasks {
+                    group.addTask {
+                        for call in stride(from: task, to: calls.count, by: tasks) {
+                            try await controller.append(new: calls[call], to: regions)
+                        }
+                    }
+                }
+            }
+        }
+        await controller.close()
+        return cost
+    }
+
     func apply(_ records: Records, batch: Int, at directory: String) async throws -> Cost {
         try await withSecondReplica(records, batch: batch, at: directory) { replica, log in
             try await Cost.of(records.count) { for entry in log { try await replica.apply(entry: entry) } }

@@ -107,6 +107,10 @@ struct Runner {
     private func fillOnce(_ work: Work, _ records: Records, _ seat: inout Seat) async throws {
         switch work.job {
         case .drain: try await fill(records, records.count, &seat)
+        case .service:
+            // A store creates its journal only after more small transactions than a few acknowledgements make.
+            _ = try await seat.contestant.append(records, 0..<20, batch: 1)
+            seat.expected.add(records, 0..<20, first: 1)
         case .disk:
             _ = try await seat.contestant.append(records, 0..<records.count, batch: Work.group)
             seat.expected.add(records, 0..<records.count, first: 1)
@@ -167,6 +171,8 @@ struct Runner {
         case .service:
             try await fill(records, records.count, &seat)
             return try await own(contestant).deliver()
+        case .fanOut(let tasks, let batch):
+            return try await own(contestant).fanOut(records, tasks: tasks, batch: batch, at: seat.path + "-fan-out")
         case .churn:
             var cost = Cost(entries: records.count, nanoseconds: 0, cpuNanoseconds: 0)
             for part in all.parts(of: Work.group) {

@@ -18,6 +18,8 @@ enum Job: Sendable {
     case snapshot(batch: Int)
     /// Delivers all entries to a closure with `ReplayService`.
     case service
+    /// Appends batches of new writes for two regions, from this number of tasks.
+    case fanOut(tasks: Int, batch: Int)
     /// Appends 256 entries, then reads and acknowledges the 256 oldest, and so on, like a reader that is far behind.
     case churn
     /// Returns unused space to the disk, after nine tenths of the entries were acknowledged.
@@ -60,6 +62,7 @@ struct Work: Sendable {
         case .apply(let batch): "apply-\(batch)-\(suffix)"
         case .snapshot(let batch): "snapshot-\(batch)-\(suffix)"
         case .service: "service-\(suffix)"
+        case .fanOut(let tasks, let batch): "fan-out-\(tasks)x\(batch)-\(suffix)"
         case .churn: "churn-\(pending)-\(suffix)"
         case .compact: "compact-\(suffix)"
         case .disk(let after?): "disk-after-\(after)-\(suffix)"
@@ -83,6 +86,7 @@ struct Work: Sendable {
         case .apply(let batch): "apply replicated commands of \(batch) writes, by processor time, \(values)"
         case .snapshot(let batch): "snapshot of a replica after commands of \(batch) writes, \(values)"
         case .service: "deliver to a closure with ReplayService, \(values)"
+        case .fanOut(let tasks, let batch): "\(tasks) tasks append \(batch) new writes for two regions, \(values)"
         case .churn: "append \(Self.group), then read and acknowledge the \(Self.group) oldest, and again, \(values)"
         case .compact: "compact after nine tenths were acknowledged, \(values)"
         case .disk(let after?): "bytes on disk after \(after), \(values)"
@@ -94,7 +98,7 @@ struct Work: Sendable {
     /// The unit of its figures.
     var unit: String {
         switch job {
-        case .append, .callers, .tasks, .drain, .replay, .churn, .snapshot, .service: "entries/s"
+        case .append, .callers, .tasks, .drain, .replay, .churn, .snapshot, .service, .fanOut: "entries/s"
         case .acknowledge, .apply: "entries/CPU s"
         case .compact: "ms"
         case .disk: "B/payload B"
@@ -106,6 +110,7 @@ struct Work: Sendable {
     var batches: Int {
         switch job {
         case .append(let batch), .acknowledge(let batch), .apply(let batch): entries / batch
+        case .fanOut(let tasks, let batch): entries / (tasks * batch)
         case .replay, .churn, .service: entries / Self.group
         case .callers, .tasks, .drain, .compact, .disk, .open, .snapshot: 1
         }
@@ -140,7 +145,7 @@ struct Work: Sendable {
         case _ where isVariant && kind != .json: false
         // This shows how the cost grows with the number of pending entries, for Holdfast alone.
         case .append where pending > 0, .replay where pending > 0: name.hasPrefix("holdfast")
-        case .snapshot, .service: name.hasPrefix("holdfast")
+        case .snapshot, .service, .fanOut: name.hasPrefix("holdfast")
         case .compact: !PeerKind.all.contains { $0.name == name && !$0.canCompact }
         // The raw file has zeros in advance, so its size says nothing.
         case .disk: name != "raw-file"
@@ -196,6 +201,9 @@ struct Work: Sendable {
         Work(job: .service, kind: .json, valueSize: 128, entries: 256 * 20),
         // Appends that exceed a batch.
         Work(job: .service, kind: .json, valueSize: 16_384, entries: 256),
+        Work(job: .fanOut(tasks: 1, batch: 1), kind: .json, valueSize: 128, entries: 50),
+        Work(job: .fanOut(tasks: 64, batch: 1), kind: .json, valueSize: 128, entries: 64 * 20),
+        Work(job: .fanOut(tasks: 1, batch: 256), kind: .json, valueSize: 128, entries: 256 * 20),
     ]
 
     /// The full list: a turn of a typical store takes about 0.2 s.
