@@ -8,10 +8,10 @@ import Synchronization
 struct HoldfastBench {
     static func main() async {
         let options: Options
-        let works: [Work]
+        let (works, jobs): ([Work], [MainJob])
         do throws(BenchError) {
             options = try Options(CommandLine.arguments.dropFirst())
-            works = try options.works()
+            (works, jobs) = try (options.works(), options.jobs())
         } catch {
             say(error: "\(error)\n\n\(Options.usage)")
             exit(64)
@@ -22,6 +22,7 @@ struct HoldfastBench {
         }
         if options.wantsList {
             for work in works { print("\(work.name): \(work.title)") }
+            for job in jobs { print(job.name) }
             return
         }
         do {
@@ -32,7 +33,7 @@ struct HoldfastBench {
             } else if let counts = options.counts {
                 try await count(options, works, counts)
             } else {
-                try await measure(options, works)
+                try await measure(options, works, jobs)
             }
         } catch {
             // If a signal ends the program, the stores are being removed. Do not report the errors that this causes.
@@ -82,7 +83,7 @@ struct HoldfastBench {
     private static let isEnding = Mutex(false)
 
     /// Runs off the main actor, where Holdfast's times would include two context switches that the peers' do not.
-    @concurrent private static func measure(_ options: Options, _ works: [Work]) async throws {
+    @concurrent private static func measure(_ options: Options, _ works: [Work], _ jobs: [MainJob]) async throws {
         let directory: String
         let lines: Lines?
         do throws(BenchError) {
@@ -106,6 +107,7 @@ struct HoldfastBench {
         }
         // Print this at once, even if the output is not a terminal.
         fflush(nil)
+        if options.isMainJob { return try await MainJobRunner(options: options, directory: directory).run(jobs) }
         try lines?.add(machine)
         let isTerminal = isatty(STDERR_FILENO) == 1
         var runner = Runner(

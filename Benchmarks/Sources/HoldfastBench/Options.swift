@@ -19,17 +19,21 @@ struct Options: Sendable {
     var served: String?
     /// The directory of the store for ``ServiceRate``.
     var service: String?
+    /// Whether to run the workloads of ``MainJob`` instead.
+    var isMainJob = false
     var wantsHelp = false
     var wantsList = false
 
     static let usage = """
         usage: Tools/bench [--smoke | --full] [--only NAME]... [--peer NAME]... [--rounds N] [--seed N]
                            [--directory DIR] [--json FILE] [--plot FILE] [--table FILE]
-               Tools/bench --list [--full]
+               Tools/bench --main-job [--only NAME]... [--peer NAME]... [--rounds N] [--seed N] [--directory DIR]
+               Tools/bench --list [--full | --main-job]
                Tools/bench --interfaces [--node PATH] [--rounds N] [--seed N]
 
           --smoke          a short list with few rounds, about a minute of measuring; the default
           --full           every work, 5 rounds: about 20 minutes
+          --main-job       appends for several regions while everything is delivered: about four minutes
           --only NAME      only work with NAME in its name, as --list prints it; can be repeated
           --peer NAME      only contestants with NAME in their name, which can leave out Holdfast; can be repeated
           --rounds N       the number of measured rounds, 1 to 1000, after one round to warm up
@@ -55,6 +59,7 @@ struct Options: Sendable {
             switch name {
             case "--smoke": isSmoke = true
             case "--full": isFull = true
+            case "--main-job": isMainJob = true
             case "--only": only.append(try value())
             case "--peer":
                 let part = try value()
@@ -93,10 +98,20 @@ struct Options: Sendable {
     /// The number of measured rounds of each work.
     var roundsWanted: Int { rounds ?? (isFull ? 5 : 3) }
 
+    /// The workloads of ``MainJob`` that were asked for.
+    func jobs() throws(BenchError) -> [MainJob] {
+        guard isMainJob else { return [] }
+        for part in only where !MainJob.all.contains(where: { $0.name.contains(part) }) {
+            throw BenchError("no workload has '\(part)' in its name: --main-job --list prints the names")
+        }
+        return MainJob.all.filter { job in only.isEmpty || only.contains { job.name.contains($0) } }
+    }
+
     /// The work that was asked for.
     ///
     /// - Throws: ``BenchError`` when a name fits no work.
     func works() throws(BenchError) -> [Work] {
+        guard !isMainJob else { return [] }
         let all = counts != nil ? Work.counted : isFull ? Work.full : Work.smoke
         guard !only.isEmpty else { return all }
         let long = Work.long.filter { only.contains($0.name) }

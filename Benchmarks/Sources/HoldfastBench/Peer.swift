@@ -138,6 +138,47 @@ struct RecordSum: Sendable, Equatable {
     }
 }
 
+/// The tables of a ``PeerOutbox``.
+@safe final class OutboxStore: Sendable {
+    enum Kind: String, CaseIterable { case sqlite, rocksdb }
+
+    private let kind: Kind
+    private let records: Records
+    private let functions: outbox_kind
+    private nonisolated(unsafe) let store: UnsafeMutableRawPointer
+
+    /// Creates the store in an existing directory.
+    init(_ kind: Kind, regions: Int, _ records: Records, at directory: String) throws(PeerError) {
+        precondition(regions <= OUTBOX_REGIONS_MAX)
+        let functions = kind == .sqlite ? outbox_sqlite() : outbox_rocksdb()
+        var created: UnsafeMutableRawPointer?
+        let error = unsafe functions.open(directory, UInt32(regions), &created)
+        guard let created = unsafe created else { throw PeerError(description: "\(kind): no memory") }
+        (self.kind, self.records) = (kind, records)
+        unsafe (self.functions, store) = (functions, created)
+        try unsafe check(error)
+    }
+
+    deinit { unsafe functions.close(store) }
+
+    private func check(_ error: UnsafePointer<CChar>?) throws(PeerError) {
+        if let error = unsafe error { throw PeerError(description: "\(kind): \(unsafe String(cString: error))") }
+    }
+
+    /// Queues these positions for every region, and deletes those that each has received.
+    func commit(after from: UInt64, through: UInt64, delivered: [UInt64]) throws(PeerError) {
+        let error = unsafe withBatch(records, 0..<records.count, first: 0) {
+            unsafe functions.commit(store, $0, from, through, delivered)
+        }
+        try unsafe check(error)
+    }
+
+    /// Reads the records that follow those in `sum`.
+    func read(_ region: Int, count: UInt64, into sum: inout RecordSum) throws(PeerError) {
+        try unsafe check(functions.read(store, UInt32(region), count, &sum.value))
+    }
+}
+
 /// Figures that the system has about this process and its files.
 enum System {
     /// The processor time of all threads of this process, of its ended children and of a peer's server.

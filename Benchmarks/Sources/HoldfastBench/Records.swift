@@ -68,6 +68,9 @@ final class Records: Sendable {
         }
     }
 
+    /// A range of the records as writes without an identity; after the last record comes the first again.
+    func newWrites(_ range: Range<Int>) -> [NewWrite] { range.map { .put(keys[$0 % count], values[$0 % count]) } }
+
     // MARK: Values
 
     private static let words = [

@@ -107,6 +107,26 @@ bool peer_confine(bool is_confined);
 /// The bytes that the files below a directory take on the disk; UINT64_MAX when they cannot be told.
 uint64_t peer_disk_bytes(const char *directory);
 
+#define OUTBOX_REGIONS_MAX 16
+
+/// An outbox for several regions on another store: one thread at a time commits, and one for each region reads beside it.
+///
+/// Each of these functions that can fail returns NULL, or a static sentence.
+typedef struct {
+    /// Creates the store in an existing directory. `store` gets what `close` must free, even after a failure.
+    const char *_Nullable (*_Nonnull open)(const char *directory, uint32_t regions, void *_Nullable *_Nonnull store);
+    /// In one synced transaction, queues the positions after `from` up to `through` for every region, and deletes
+    /// those that each region has received. The record at position p is number p % count of `records`.
+    const char *_Nullable (*_Nonnull commit)(
+        void *store, const peer_batch *records, uint64_t from, uint64_t through, const uint64_t *delivered);
+    /// Adds the `count` records after `sum->last` of a region to the sum.
+    const char *_Nullable (*_Nonnull read)(void *store, uint32_t region, uint64_t count, peer_sum *sum);
+    void (*_Nonnull close)(void *store);
+} outbox_kind;
+
+outbox_kind outbox_sqlite(void);
+outbox_kind outbox_rocksdb(void);
+
 #ifdef __clang__
 #pragma clang assume_nonnull end
 #endif
