@@ -105,7 +105,8 @@ class Contestant:
         return sum(region["entries"] for region in ask_node(self.port, "/state")["regions"])
 
 
-def start_replicas(replicas: Contestant, node: str) -> None:
+def start_replicas(replicas: Contestant, node: str, *options: str) -> int:
+    """Returns the port of a member of etcd."""
     clients, peers = ([f"http://127.0.0.1:{free_port()}" for _ in range(3)] for _ in range(2))
     members = ",".join(f"e{number}={peer}" for number, peer in enumerate(peers))
     for number, (client, peer) in enumerate(zip(clients, peers, strict=True)):
@@ -113,7 +114,9 @@ def start_replicas(replicas: Contestant, node: str) -> None:
         urls += [f"--initial-advertise-peer-urls={peer}", f"--initial-cluster={members}"]
         replicas.start("etcd", f"--name=e{number}", "--snapshot-count=10000", *urls)
     for name, port in zip(["r1", "r2", "r3"], [replicas.port, free_port(), free_port()], strict=True):
-        replicas.start(node, name, "--name", name, "--listen", f"127.0.0.1:{port}", "--etcd", ",".join(clients))
+        arguments = ["--name", name, "--listen", f"127.0.0.1:{port}", "--etcd", ",".join(clients), *options]
+        replicas.start(node, name, *arguments)
+    return int(clients[0].rpartition(":")[2])
 
 
 def start_nats(nats: Contestant, setting: str) -> None:
@@ -138,12 +141,17 @@ def start(name: str, contestant: Contestant, node: str) -> None:
         start_nats(contestant, "sync_interval: always" if name == "nats-sync" else "")
 
 
+def build_client(directory: pathlib.Path) -> pathlib.Path:
+    client = directory / "client"
+    subprocess.run(["cc", "-O2", "-o", client, pathlib.Path(__file__).with_name("tcp_client.c")], check=True)
+    return client
+
+
 def measure(
     node: str, names: list[str], rounds: int, cleanup: contextlib.ExitStack
 ) -> list[dict[tuple[str, int], float]]:
     directory = pathlib.Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
-    client = directory / "client"
-    subprocess.run(["cc", "-O2", "-o", client, pathlib.Path(__file__).with_name("tcp_client.c")], check=True)
+    client = build_client(directory)
     contestants = {name: Contestant(PROTOCOLS[name], directory / name, cleanup) for name in names}
     for name, contestant in contestants.items():
         start(name, contestant, node)

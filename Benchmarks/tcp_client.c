@@ -1,4 +1,6 @@
-// The load generator of http_rates.py: tcp_client holdfast|nats|redis PORT CLIENTS SECONDS
+// The load generator of http_rates.py: tcp_client holdfast|nats|redis PORT CLIENTS SECONDS [QUERY]
+//
+// QUERY names the regions of Holdfast's appends, and is region=eu by default.
 //
 // Each client has a connection with one append of 128 bytes in flight. The program prints the number of acknowledged
 // appends and the elapsed seconds, and exits with 1 at the first response that is not an acknowledgement.
@@ -22,6 +24,7 @@ struct client {
 };
 
 static enum { HOLDFAST, NATS, REDIS } protocol;
+static const char *query = "region=eu";
 
 static double now(void) {
     struct timespec time;
@@ -39,7 +42,7 @@ static void send_append(struct client *client) {
     for (int index = 0; index < 128; index++) value[index] = (char)('a' + rand() % 26);
     value[128] = 0;
     int size = snprintf(body, sizeof body, "{\"key\":\"key:%010ld\",\"value\":\"%s\"}", ++number, value);
-    const char *http = "POST /append?region=eu HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: %d\r\n\r\n%s";
+    const char *http = "POST /append?%s HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: %d\r\n\r\n%s";
     const char *xadd = "*5\r\n$4\r\nXADD\r\n$2\r\neu\r\n$1\r\n*\r\n$14\r\nkey:%010ld\r\n$128\r\n%s\r\n";
     int length;
     if (protocol == NATS) {
@@ -47,7 +50,7 @@ static void send_append(struct client *client) {
     } else if (protocol == REDIS) {
         length = snprintf(request, sizeof request, xadd, number, value);
     } else {
-        length = snprintf(request, sizeof request, http, size, body);
+        length = snprintf(request, sizeof request, http, query, size, body);
     }
     send_text(client, request, length);
 }
@@ -88,7 +91,8 @@ static bool receive(struct client *client) {
 }
 
 int main(int count, char **arguments) {
-    if (count != 5) errx(64, "usage: tcp_client holdfast|nats|redis PORT CLIENTS SECONDS");
+    if (count != 5 && count != 6) errx(64, "usage: tcp_client holdfast|nats|redis PORT CLIENTS SECONDS [QUERY]");
+    if (count == 6) query = arguments[5];
     protocol = strcmp(arguments[1], "nats") == 0 ? NATS : strcmp(arguments[1], "redis") == 0 ? REDIS : HOLDFAST;
     int in_flight = atoi(arguments[3]), poller = epoll_create1(0);
     struct client *clients = calloc((size_t)in_flight, sizeof *clients);
