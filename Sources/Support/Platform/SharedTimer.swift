@@ -36,7 +36,7 @@ package enum SharedTimer {
 
     /// Calls a function at a tick, which needs no task of its own.
     package struct Alarm: Sendable {
-        /// Is called once: with true at the tick, or with false if the alarm is cancelled first.
+        /// A callback that runs exactly once; `isDue` is false if the alarm was cancelled before its tick.
         package typealias Action = @Sendable (_ isDue: Bool) -> Void
 
         private let tick: Int64

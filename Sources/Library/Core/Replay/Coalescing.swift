@@ -2,8 +2,8 @@ internal import HoldfastPlatform
 
 /// The delays with which a busy replay combines its acknowledgements, and its small batches.
 ///
-/// An acknowledgement costs a sync that the appends wait for, or an entry of the replicated log, and a batch has a fixed
-/// cost however small it is. Neither delay applies to the first write after a quiet period.
+/// An acknowledgement costs a sync that the appends wait for, or an entry of the replicated log, and a batch has a
+/// fixed cost however small it is. Neither delay applies to the first write after a quiet period.
 ///
 /// The delays only tune the throughput, so they use the system's clock: a user's `ManualTime` stands still.
 struct Coalescing {
@@ -37,6 +37,7 @@ struct Coalescing {
         System.monotonicNanoseconds + UInt64(milliseconds) * 1_000_000
     }
 
+    /// Rounds up, so that a sleep does not end before `time`; 0 if that has passed.
     private static func milliseconds(until time: UInt64) -> Int64 {
         Int64((time - min(time, System.monotonicNanoseconds) + 999_999) / 1_000_000)
     }

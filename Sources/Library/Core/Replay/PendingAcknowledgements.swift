@@ -75,7 +75,7 @@ package final class PendingAcknowledgements: Sendable {
 }
 
 extension FailoverCommand {
-    /// Whether delivered entries must be acknowledged first, because the command would take them for a backlog.
+    /// Whether delivered entries must be acknowledged first, or the command would count them as undelivered.
     package func needsFlush(by requester: Requester) -> Bool {
         switch self {
         // The replay acknowledges before a command of its own, and cannot wait for itself.

@@ -6,8 +6,8 @@ internal import ReplayStore
 // Delivery with a sliding window of batches. Unless the receiver has announced more, one batch is in flight at a time.
 //
 // The invariant: a batch either follows only delivered ones, or names its predecessor, which the receiver must apply
-// first. Outcomes are handled in the order of the batches, so only a contiguous prefix is acknowledged. The first failure
-// cancels all later batches, and the replay starts again at the head (go-back-N).
+// first. Outcomes are handled in the order of the batches, so only a contiguous prefix is acknowledged. The first
+// failure cancels all later batches, and the replay starts again at the head (go-back-N).
 
 extension ReplayLoop {
     /// What the pipeline does next.
@@ -213,7 +213,7 @@ extension ReplayLoop {
         }
     }
 
-    /// Adds to ``deliveries`` what the next acknowledgement will store.
+    /// Updates ``deliveries`` with the last delivered batch, which the store records only with its acknowledgement.
     ///
     /// The next batch must ask for the last delivered write, or a region could lose that unnoticed in a restore.
     private func includeUnacknowledged(in window: SendWindow) {

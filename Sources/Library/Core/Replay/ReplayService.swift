@@ -120,11 +120,13 @@ public struct ReplayStatus: Sendable, Hashable {
 /// A closure sink gets one batch at a time. With `HTTPSink`, batches grow while there is a backlog, and several are
 /// pipelined if the receiver preserves their order. See `Documentation/Receivers.md`.
 ///
-/// A batch whose sink has returned counts as a heartbeat of the region. It is acknowledged at once, or under load within
-/// 20 ms, together with the following ones. Under load, small batches are also 2 ms apart. A send that fails or times
-/// out is retried with exponential backoff and full jitter. A heartbeat of the region ends the backoff, and so does
-/// ``retryNow(_:)``. The service also probes each ``ReplayTarget`` several times per `suspectAfterMilliseconds`. A
-/// successful probe counts as a heartbeat, so such a region need not send heartbeats itself.
+/// A batch is delivered when its sink returns, and counts as a heartbeat of the region. Under light load, it is
+/// acknowledged at once. A busy replay acknowledges its batches together every 20 ms, and sends small ones 2 ms apart.
+///
+/// A send that fails or times out is retried with exponential backoff and full jitter. A heartbeat of the region ends
+/// the backoff, and so does ``retryNow(_:)``. The service also probes each ``ReplayTarget`` several times per
+/// `suspectAfterMilliseconds`. A successful probe counts as a heartbeat, so such a region need not send heartbeats
+/// itself.
 ///
 /// Congestion control gives an overloaded region smaller batches at a lower rate, and then raises both in steps.
 /// Occasional failures do not reduce the rate.

@@ -139,7 +139,7 @@ package struct PreparedFrame: Sendable {
         return header
     }
 
-    /// An upper bound on the bytes that writes with `rawBytes` in total take in frames before compression.
+    /// An upper bound on the encoded, uncompressed size of `writes` writes whose payloads total `rawBytes`.
     static func contentBytesMax(_ rawBytes: Int, writes: Int = 1) -> Int { rawBytes + 150 * writes }
 
     /// Splits the writes of one append into frames of at most 256 entries and 64 KiB, and encodes them.
